@@ -106,12 +106,11 @@ release_overload() {
 release_upgrades() {
     prepare_release_tests
     local commit
-    for commit in 5540004e ccc0ad4e cf40ecef; do
+    for commit in 5540004e cf40ecef; do
         net/server/tests/cluster/released/build "$commit" reeve
     done
-    forbid_skips '5540004e|ccc0ad4e|cf40ecef'
-    # Tests elsewhere have the release in their names.
-    run_program reeve-net.cluster released:: origin::upgrade:: 0_7_0
+    forbid_skips '5540004e|cf40ecef'
+    run_program reeve-net.cluster released:: origin::upgrade::
     run_program reeve-ctl.recovery released::
 }
 

@@ -5,7 +5,7 @@
 //! compacted.
 //!
 //! The row `jump` of the `meta` tree holds a [`JumpState`], as a log index (8 bytes little-endian) or 0 while the jump is due. No
-//! hash covers it. Releases up to 0.7.0 ignore it, and pass it on in snapshots.
+//! hash covers it.
 
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;

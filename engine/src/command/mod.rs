@@ -354,7 +354,7 @@ pub struct ClusterVersion<'a> {
     pub version: &'a [u8],
     /// The highest command format that may be proposed from now on.
     pub format: u64,
-    /// Unless this is 0, the revision [jumps](crate::jump) to this floor. Releases up to 0.7.0 refuse such a command.
+    /// Unless this is 0, the revision [jumps](crate::jump) to this floor.
     pub jump_floor: u64,
 }
 

@@ -75,7 +75,7 @@ impl Local {
     pub fn check_release(&self) -> Result<(), Refusal> {
         // The protocol version cannot tell: it is the same in all releases so far.
         match self.release.as_bytes() {
-            [b'0', b'.', b'0'..=b'6', b'.', ..] => Err(Refusal::OldRelease(self.release.clone())),
+            [b'0', b'.', b'0'..=b'7', b'.', ..] => Err(Refusal::OldRelease(self.release.clone())),
             _ => Ok(()),
         }
     }

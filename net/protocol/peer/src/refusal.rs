@@ -80,7 +80,7 @@ pub enum Refusal {
     },
     /// The peer runs a release that this one does not work with. It is sent as text alone, because that release has no code for it.
     #[error(
-        "release {0} cannot run next to 0.8.0 or later: upgrade the whole cluster through 0.7.0"
+        "release {0} cannot run next to 0.9.0 or later: upgrade the whole cluster through 0.8.0"
     )]
     OldRelease(String),
     /// The hello is malformed, or was written by a later version.

@@ -398,7 +398,7 @@ fn a_later_build_with_a_common_version_is_accepted() {
 }
 
 #[test]
-fn only_releases_before_0_7_0_are_refused() {
+fn only_releases_before_0_8_0_are_refused() {
     let check = |release: &str| {
         let peer = Local {
             cluster: 1,
@@ -409,14 +409,14 @@ fn only_releases_before_0_7_0_are_refused() {
         };
         peer.check_release()
     };
-    for release in ["0.7.0", "0.7.1", "0.8.0", "0.10.0", "0.60.0", "1.0.0"] {
+    for release in ["0.8.0", "0.8.1", "0.10.0", "0.70.0", "1.0.0"] {
         assert_eq!(check(release), Ok(()));
     }
 
-    for release in ["0.1.0", "0.5.0", "0.6.0"] {
+    for release in ["0.1.0", "0.6.0", "0.7.0", "0.7.1"] {
         let refusal = check(release).unwrap_err();
         let text = refusal.to_string();
-        assert!(text.contains(release) && text.ends_with("through 0.7.0"));
+        assert!(text.contains(release) && text.ends_with("through 0.8.0"));
 
         // The peer logs the text that it receives, so the length limit must not cut it.
         let mut output = Output::default();

@@ -131,34 +131,3 @@ fn only_turning_checkpoints_off_keeps_the_previous_format() {
     // This release still reads the data without the gate.
     server.restart();
 }
-
-#[test]
-fn a_member_goes_back_to_0_7_0_with_its_checkpoints() {
-    let _permit = scheduler::shared();
-    let Some(released) = programs::fetched("released/cf40ecef/reeve") else {
-        return;
-    };
-    let mut server = Launch::program(released).start();
-    grant(&server.endpoint());
-    server.terminate();
-
-    let mut upgraded = server
-        .launch()
-        .with_program(&programs::under_test())
-        .start();
-    wait_until!(
-        WAIT_TIMEOUT,
-        checkpoints(&upgraded.endpoint()) > 0.0,
-        "no checkpoint"
-    );
-    upgraded.terminate();
-
-    server.restart();
-    let renewed: pb::LeaseKeepAliveResponse = run(async {
-        let mut client = Client::connect(&server.endpoint()).await;
-        let request = pb::LeaseKeepAliveRequest { id: LEASE };
-        let response = client.call(lease_methods::LEASE_KEEP_ALIVE, &request).await;
-        response.expect("failed to renew the lease")
-    });
-    assert_eq!(renewed.ttl, TTL);
-}

@@ -213,11 +213,9 @@ impl Checkpoints {
 
     /// Starts the checkpoint of a clean shutdown, so that the next startup has nothing to replay. Returns whether it has started.
     pub(super) fn start_final(&mut self, storage: &mut Storage, now_ms: u64) -> bool {
-        storage.entries_since_checkpoint() > 0 && self.start_now(storage, now_ms)
-    }
-
-    /// Starts a checkpoint that the policy has not asked for. Returns whether it has started.
-    pub(super) fn start_now(&mut self, storage: &mut Storage, now_ms: u64) -> bool {
+        if storage.entries_since_checkpoint() == 0 {
+            return false;
+        }
         self.is_timed = false;
         !self.file.has_job() && self.start_checkpoint(storage, now_ms)
     }

@@ -1,7 +1,7 @@
 //! The [revision jump](reeve_engine::jump) of a forced cluster.
 //!
-//! The forced member needs no agreement, so it jumps before Raft starts. As after a restore, later members get the result in a
-//! snapshot. Each step is durable before the next one starts:
+//! The forced member needs no agreement, so it jumps before Raft starts. Later members get the result in a snapshot. Each step is
+//! durable before the next one starts:
 //!
 //! 1. Append the *jump entry* to the WAL, together with the removals of the other members. It is a committed empty entry whose
 //!    data are the member ID and the amount, or the member ID, 0 and the floor (8 bytes little-endian each).

@@ -100,8 +100,6 @@ pub struct Node<D> {
     admission: Admission,
     time_marks: TimeMarks,
     version_proposals: VersionProposals,
-    /// The index of the last revision jump that a leader has sent.
-    received_jump: Option<u64>,
     auto_compaction: Option<CompactionSchedule>,
 
     // The state machine and its readers.
@@ -258,7 +256,6 @@ impl<D: Disk> Node<D> {
     /// `write_out` follows the tasks that rewrite the store, because it must see the pages that they have dirtied and the
     /// truncation that defragmentation has scheduled.
     fn run_background_work(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        self.complete_jump(now_ms, turn)?;
         self.checkpoint_leases(now_ms, turn);
         self.expire_leases(now_ms, turn);
         let (raft, marks, storage) = (&mut self.raft, &mut self.time_marks, &mut self.storage);

@@ -98,7 +98,6 @@ impl<D: Disk> Node<D> {
             admission: Admission::default(),
             time_marks: TimeMarks::new(storage.wal.largest_entry()),
             version_proposals: VersionProposals::new(has_left_cluster),
-            received_jump: None,
             auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
             applying: Applying::new(state.revision),
             reads: Reads::default(),

@@ -115,7 +115,7 @@ fn agree_on_format(cluster: &mut Cluster) {
 }
 
 /// Encodes a node message of `kind` whose body consists of `numbers`.
-pub(super) fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
+fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
     bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
@@ -124,48 +124,42 @@ pub(super) fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
 
 /// The node message kind of a digest response.
 const DIGEST_RESPONSE: u8 = 33;
-/// The node message kinds of the short report and the full report.
-const SHORT_REPORT: u8 = 34;
+/// The node message kind of a report.
 const REPORT: u8 = 35;
 
 #[test]
 fn a_false_report_fences_no_member() {
-    for kind in [SHORT_REPORT, REPORT] {
-        let mut cluster = Cluster::new(3, 0, 1 << 20);
-        let leader = cluster.leader().unwrap();
-        cluster.put(leader, b"a", b"1");
-        let index = cluster.node(leader).state().applied_index;
-        let voters = cluster.voters.clone();
-        for &reported in voters.iter().filter(|id| **id != leader) {
-            let others: Vec<u64> = voters
-                .iter()
-                .copied()
-                .filter(|id| *id != reported)
-                .collect();
-            // The index and the digest's `since` field are correct, but the digest's value is not.
-            let mut numbers = vec![index, 0, 0xbad];
-            if kind == REPORT {
-                numbers.push(others.len() as u64);
-                numbers.extend(others);
-            }
-            numbers.push(reported);
-            let node_message = encode_node_message(kind, &numbers);
-            for _ in 0..2 {
-                cluster
-                    .node(reported)
-                    .step_node_message(leader, &node_message)
-                    .unwrap();
-            }
+    let mut cluster = Cluster::new(3, 0, 1 << 20);
+    let leader = cluster.leader().unwrap();
+    cluster.put(leader, b"a", b"1");
+    let index = cluster.node(leader).state().applied_index;
+    let voters = cluster.voters.clone();
+    for &reported in voters.iter().filter(|id| **id != leader) {
+        let others: Vec<u64> = voters
+            .iter()
+            .copied()
+            .filter(|id| *id != reported)
+            .collect();
+        // The index and the digest's `since` field are correct, but the digest's value is not.
+        let mut numbers = vec![index, 0, 0xbad, others.len() as u64];
+        numbers.extend(others);
+        numbers.push(reported);
+        let node_message = encode_node_message(REPORT, &numbers);
+        for _ in 0..2 {
+            cluster
+                .node(reported)
+                .step_node_message(leader, &node_message)
+                .unwrap();
         }
-        for _ in 0..50 {
-            cluster.tick();
-        }
-        let contradicted = format!("member {leader:x} reported that this member differs");
-        let log_lines = cluster.notices.iter();
-        let log_lines = log_lines.filter(|line| line.starts_with(&contradicted));
-        assert_eq!(log_lines.count(), 2, "{:?}", cluster.notices);
-        cluster.put(leader, b"a", b"2");
     }
+    for _ in 0..50 {
+        cluster.tick();
+    }
+    let contradicted = format!("member {leader:x} reported that this member differs");
+    let log_lines = cluster.notices.iter();
+    let log_lines = log_lines.filter(|line| line.starts_with(&contradicted));
+    assert_eq!(log_lines.count(), 2, "{:?}", cluster.notices);
+    cluster.put(leader, b"a", b"2");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Lease requests on leaders and followers.
 
 use super::Cluster;
-use super::corruption_check::encode_node_message;
 use reeve_engine::command::{AuthCommand, Body, LeaseGrant, LeaseRevoke, Put};
 use reeve_node::{AuthStamp, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
@@ -126,25 +125,6 @@ fn an_auth_change_invalidates_stamps_before_the_leader_has_committed_it() {
     cluster.propose(leader, &Body::Auth(AuthCommand::RoleAdd { role: b"role" }));
     cluster.settle();
     assert!(!cluster.serves_stamp(leader, stamp));
-}
-
-#[test]
-fn a_leader_responds_to_a_member_that_asks_whether_it_checks_stamps() {
-    const KIND_LEASE_REQUESTS: u8 = 16;
-    const KIND_STAMP_REFUSALS: u8 = 19;
-    let mut cluster = Cluster::new(3, 0, 1 << 20);
-    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    let now_ms = cluster.now_ms;
-    let member = cluster.members.get_mut(&leader).unwrap();
-    let term = member.node.status().term;
-
-    let question = encode_node_message(KIND_LEASE_REQUESTS, &[term]);
-    member.node.step_node_message(follower, &question).unwrap();
-    member.node.turn(now_ms, &mut member.turn).unwrap();
-
-    let response = encode_node_message(KIND_STAMP_REFUSALS, &[term]);
-    let mut sent = member.turn.node_messages.iter();
-    assert!(sent.any(|message| message.to == follower && message.bytes == response));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod node;
 mod peer_checks;
 mod readiness;
 mod replay_prefetch;
+mod revision;
 mod sequencer;
 mod services;
 #[cfg(feature = "simulation")]

@@ -30,7 +30,7 @@ pub(super) const SENDER_NEVER_RAN: u64 = 1;
 
 /// The recipient's member ID has started in the sender's log.
 const RECIPIENT_HAS_STARTED: u64 = 2;
-/// The sender's revision jump is pending, so it may send an entry that the previous release cannot apply.
+/// The sender was restored with a revision jump, which is still pending.
 pub(super) const JUMP_PENDING: u64 = 4;
 /// The sender has been down and has not caught up since, so it does not know who has joined in the meantime.
 pub(super) const MAY_HAVE_MISSED_JOINS: u64 = 8;
@@ -52,8 +52,7 @@ impl StatedOrigin {
         self.flags & SENDER_NEVER_RAN != 0 && other.flags & RECIPIENT_HAS_STARTED != 0
     }
 
-    /// A peer that expects no jump could win the first election and omit it, or get an entry that it cannot apply. If its cluster
-    /// has started, the decision is made.
+    /// A peer that expects no jump could win the first election and omit it. If its cluster has started, the decision is made.
     fn jumps_without(self, other: Self) -> bool {
         self.flags & JUMP_PENDING != 0
             && other.flags & JUMP_PENDING == 0
@@ -129,7 +128,7 @@ impl OwnOrigin {
         }
         check(own, stated)?;
 
-        // Both sides check, because either may run a release that does not.
+        // Both sides check, because a dialer learns the verdict only from the statement in the response.
         match (own, stated) {
             _ if is_planted(Bug::EmptiedPeerAccepted) => Ok(()),
             (_, Some(stated)) if !self.has_entries.get() => {
@@ -180,8 +179,8 @@ pub(super) enum OriginMismatch {
     )]
     NotMigrated,
     #[error(
-        "only one of this member and the peer was restored with a revision jump and runs a release that supports it. They replicate \
-         once a majority of either kind has started. If there is none, use the same release and the same restore command on all members"
+        "only one of this member and the peer was restored with a revision jump. They replicate once a majority of either kind has \
+         started. If there is none, use the same restore command on all members"
     )]
     JumpUndecided,
     #[error(
@@ -299,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_are_encoded_as_in_the_previous_release() {
+    fn the_flags_are_encoded_as_in_0_8_0() {
         let log = [1; 40];
         for (flags, byte) in [(SENDER_NEVER_RAN, 1), (RECIPIENT_HAS_STARTED, 2)] {
             let released = [&log[..], &[byte, 0, 0, 0, 0, 0, 0, 0]].concat();

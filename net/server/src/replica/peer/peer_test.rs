@@ -343,16 +343,16 @@ fn of_release(release: &str, member: u64) -> Local {
 }
 
 #[test]
-fn a_peer_of_0_6_0_is_refused_in_both_directions() {
+fn a_peer_of_0_7_0_is_refused_in_both_directions() {
     on_reactor(|| async {
-        let (here, old) = (start_member(local(1)), start_member(of_release("0.6.0", 2)));
+        let (here, old) = (start_member(local(1)), start_member(of_release("0.7.0", 2)));
         let addresses = vec![here.address.clone(), old.address.clone()];
         here.links.set_peers(addresses.clone());
         old.links.set_peers(addresses);
 
         let hello = Hello::new(&old.links.local, 1, Lane::Prompt);
         let inbound = send_hello(&here, hello).await.unwrap_err().to_string();
-        assert!(inbound.ends_with("through 0.7.0"), "{inbound}");
+        assert!(inbound.ends_with("through 0.8.0"), "{inbound}");
 
         let hello = Hello::new(&here.links.local, 2, Lane::Prompt);
         let dialed = dial(&old.address.urls[0], hello, &here.links, Requester::Member).await;
@@ -362,9 +362,9 @@ fn a_peer_of_0_6_0_is_refused_in_both_directions() {
 }
 
 #[test]
-fn a_peer_of_0_7_0_is_accepted_in_both_directions() {
+fn a_peer_of_0_8_0_is_accepted_in_both_directions() {
     on_reactor(|| async {
-        let (here, previous) = (start_member(local(1)), start_member(of_release("0.7.0", 2)));
+        let (here, previous) = (start_member(local(1)), start_member(of_release("0.8.0", 2)));
         let addresses = vec![here.address.clone(), previous.address.clone()];
         here.links.set_peers(addresses.clone());
         previous.links.set_peers(addresses);

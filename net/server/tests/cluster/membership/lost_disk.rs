@@ -7,7 +7,6 @@ use reeve_testing::grpc::Client;
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{assert_success, command, ports, programs, run, scheduler, wait};
 use std::fs;
-use std::path::PathBuf;
 
 const WRITES: usize = 20;
 
@@ -52,14 +51,9 @@ fn start_emptied_and_lagging(cluster: &mut Cluster) {
     cluster.respawn(2);
 }
 
-/// Runs the second and the third member with these programs.
-fn lose_disk_next_to_lagging_member([emptied, lagging]: [PathBuf; 2]) -> Cluster {
-    let programs = [programs::under_test(), emptied, lagging];
-    let mut cluster = Plan::new(3).without_proxies().start_with(|member, launch| {
-        launch
-            .with_program(&programs[member])
-            .argument("--self-repair")
-    });
+fn lose_disk_next_to_lagging_member() -> Cluster {
+    let plan = Plan::new(3).without_proxies();
+    let mut cluster = plan.start_with(|_, launch| launch.argument("--self-repair"));
     write(&cluster.members[2], "early");
     cluster.kill(2);
     write(&cluster.members[0], "late");
@@ -74,8 +68,7 @@ fn an_emptied_member_elects_no_leader_and_can_be_rebuilt() {
     if !programs::only_for_reeve("lost_disk::emptied") {
         return;
     }
-    let new = programs::under_test;
-    let mut cluster = lose_disk_next_to_lagging_member([new(), new()]);
+    let mut cluster = lose_disk_next_to_lagging_member();
     assert_needs_repair(&mut cluster.members[1], "has already been bootstrapped");
 
     cluster.restart(0);
@@ -88,24 +81,6 @@ fn an_emptied_member_elects_no_leader_and_can_be_rebuilt() {
     let exit = rebuild.run_until_exit();
     assert_success!(exit.code, "{}", exit.stderr);
     cluster.restart(1);
-}
-
-#[test]
-fn either_side_refuses_if_the_other_runs_0_7_0() {
-    let _permit = scheduler::shared();
-    let old = programs::only_for_reeve("lost_disk::released")
-        .then(|| programs::fetched("released/cf40ecef/reeve"));
-    let Some(Some(old)) = old else {
-        return;
-    };
-
-    let new = programs::under_test;
-    for (pair, refuser) in [([new(), old.clone()], 1), ([old, new()], 2)] {
-        let mut cluster = lose_disk_next_to_lagging_member(pair);
-        assert_logs(&cluster.members[refuser], &["its data is missing"]);
-        cluster.restart(0);
-        assert_has_writes(&cluster.members[2], "late");
-    }
 }
 
 fn founders() -> [Launch; 3] {

@@ -10,8 +10,8 @@ use reeve_testing::programs::{self, Oracle};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{run, scheduler, wait};
 
-/// Release 0.7.0, which cannot apply a jump.
-const RELEASED: &str = "released/cf40ecef/reeve";
+/// Release 0.8.0, which discards the entry of a jump before it accepts later ones.
+const RELEASED: &str = "released/ad4777cb/reeve";
 
 fn revision(server: &Server) -> i64 {
     let get = || run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
@@ -217,56 +217,53 @@ fn two_restored_members_jump_and_the_third_follows() {
 }
 
 #[test]
-fn a_member_of_0_7_0_cannot_prevent_the_jump() {
+fn a_member_without_a_jump_cannot_prevent_it() {
     let _permit = scheduler::shared();
-    let (Some(operator), Some(old)) = (Operator::new("jump::mixed"), programs::fetched(RELEASED))
-    else {
+    let Some(operator) = Operator::new("jump::undecided") else {
         return;
     };
     let (mut cluster, seen) = restored_cluster(&operator);
-    spawn_as(&mut cluster, 0, &old);
-    cluster.respawn(1);
+    operator.restore(
+        &mut cluster.members[0],
+        "backup --bump-revision=0",
+        SAME_TOKEN,
+    );
+    (0..2).for_each(|member| cluster.respawn(member));
     assert_logs(&cluster.members[1], &["restored with a revision jump"]);
 
     cluster.respawn(2);
     await_ready(&mut cluster, &[0, 1, 2]);
     assert_jumped(&operator, &cluster.members[0], seen);
+    assert_logs(&cluster.members[1], &["the revision has jumped"]);
     assert_agree(&operator, &cluster);
 }
 
 #[test]
-fn a_majority_of_0_7_0_starts_without_a_jump() {
+fn members_of_0_8_0_share_a_jump_and_continue_after_it() {
     let _permit = scheduler::shared();
-    let (Some(operator), Some(old)) = (Operator::new("jump::old"), programs::fetched(RELEASED))
+    let (Some(operator), Some(old)) = (Operator::new("jump::mixed"), programs::fetched(RELEASED))
     else {
         return;
     };
-    let (mut cluster, _) = restored_cluster(&operator);
-    cluster.respawn(0);
-    (1..3).for_each(|member| spawn_as(&mut cluster, member, &old));
-    await_ready(&mut cluster, &[0, 1, 2]);
+    let new = programs::under_test();
 
-    cluster.make_leader(0);
-    assert_agree(&operator, &cluster);
-    assert!(revision(&cluster.members[0]) < 100);
-}
+    // The majority leads, and the late member follows a leader of the other release.
+    for (majority, late) in [(&old, &new), (&new, &old)] {
+        let (mut cluster, seen) = restored_cluster(&operator);
+        (0..2).for_each(|member| spawn_as(&mut cluster, member, majority));
+        await_ready(&mut cluster, &[0, 1]);
+        put(&cluster.members[0], "later");
+        spawn_as(&mut cluster, 2, late);
+        await_ready(&mut cluster, &[2]);
+        assert_jumped(&operator, &cluster.members[2], seen);
+        assert_agree(&operator, &cluster);
 
-#[test]
-fn a_cluster_of_0_7_0_continues_after_a_jump_and_a_crash() {
-    let _permit = scheduler::shared();
-    let (Some(operator), Some(old)) = (Operator::new("jump::back"), programs::fetched(RELEASED))
-    else {
-        return;
-    };
-    let (mut cluster, seen) = restored_cluster(&operator);
-    (0..2).for_each(|member| cluster.respawn(member));
-    await_ready(&mut cluster, &[0, 1]);
-
-    (0..2).for_each(|member| cluster.kill(member));
-    (0..3).for_each(|member| spawn_as(&mut cluster, member, &old));
-    await_ready(&mut cluster, &[0, 1, 2]);
-    assert_jumped(&operator, &cluster.members[2], seen);
-    assert_agree(&operator, &cluster);
+        // After a crash, each release finds the other's WAL.
+        (0..2).for_each(|member| spawn_as(&mut cluster, member, late));
+        spawn_as(&mut cluster, 2, majority);
+        await_ready(&mut cluster, &[0, 1, 2]);
+        assert_agree(&operator, &cluster);
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Origins across an upgrade: next to members of the previous release, and in data of release 0.3.0, which recorded only an index.
+//! Origins across an upgrade: next to members of release 0.8.0, and the refusal of 0.7.0.
 
 use std::path::Path;
 
-use super::{OUTVOTED, Operator, SAME_TOKEN, await_ready, contents, put};
+use super::{Operator, SAME_TOKEN, await_ready, contents, put};
 use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan};
 use reeve_testing::{programs, scheduler};
@@ -48,33 +48,16 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
 }
 
 #[test]
-fn an_upgraded_member_stays_out_of_a_cluster_that_its_wiped_peers_have_founded() {
+fn a_member_of_0_7_0_is_refused() {
     let _permit = scheduler::shared();
-    let Some(old) = programs::fetched("released/ccc0ad4e/reeve") else {
-        return;
-    };
-    // Later releases refuse peers that are older than this one.
-    let Some(bridge) = programs::fetched("released/cf40ecef/reeve") else {
+    let Some(old) = programs::fetched("released/cf40ecef/reeve") else {
         return;
     };
     let mut cluster = Plan::new(3).program(old).without_proxies().start();
-    put(&cluster.members[0], "before");
-    for program in [bridge, programs::under_test()] {
-        for member in 0..3 {
-            replace(&mut cluster, member, &program);
-            await_ready(&mut cluster, &[member]);
-        }
-    }
 
-    (0..3).for_each(|member| cluster.kill(member));
-    for member in [0, 1] {
-        std::fs::remove_dir_all(cluster.members[member].data_dir()).expect("a data directory");
-        cluster.respawn(member);
+    replace(&mut cluster, 0, &programs::under_test());
+    for server in &cluster.members {
+        assert_logs(server, &["upgrade the whole cluster through 0.8.0"]);
     }
-    await_ready(&mut cluster, &[0, 1]);
-    put(&cluster.members[0], "after");
-    let founded = contents(&cluster.members[0]);
-    cluster.respawn(2);
-    assert_logs(&cluster.members[2], &[OUTVOTED]);
-    assert_eq!(contents(&cluster.members[0]), founded);
+    put(&cluster.members[1], "without the upgraded member");
 }

@@ -98,7 +98,7 @@ mod tests {
         let report = Report {
             index: 7,
             digest,
-            agreeing: Some(vec![2, 3]),
+            agreeing: vec![2, 3],
             differing: vec![1],
         };
         assert!(Confirmation::begin(2, &report, (1, digest), 0).is_none());

@@ -20,8 +20,7 @@ mod replies;
 mod wire;
 
 pub(super) use wire::{
-    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_REPORT,
-    KIND_SHORT_REPORT, Report,
+    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_REPORT, Report,
 };
 
 use super::Turn;
@@ -308,7 +307,7 @@ impl CorruptionChecks {
         let report = Report {
             index: check.index,
             digest,
-            agreeing: Some(agreeing),
+            agreeing,
             differing,
         };
         broadcast_report(&report, raft, turn);
@@ -440,13 +439,9 @@ impl CorruptionChecks {
         }
     }
 
-    /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A short report
-    /// does not list the agreeing members and always passes.
+    /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows.
     fn lists_valid_majority(&self, report: &Report, raft: &Raft, pipeline: &Pipeline) -> bool {
-        let Some(agreeing) = &report.agreeing else {
-            return true;
-        };
-        let own = raft.id();
+        let (own, agreeing) = (raft.id(), &report.agreeing);
         let voters = raft.configuration().voters();
         let listed = voters.iter().filter(|voter| agreeing.contains(voter));
         let contradicts = agreeing

@@ -1,4 +1,4 @@
-//! The wire format of the corruption check: the bodies of four kinds of node message (a peer message outside Raft).
+//! The wire format of the corruption check: the bodies of three kinds of node message (a peer message outside Raft).
 //!
 //! ```text
 //! request           response          report, from the leader
@@ -10,8 +10,7 @@
 //!                                         u64  ID of each diverged member
 //! ```
 //!
-//! A short report omits the agreeing members and their number. A leader of the previous release sends it to a member that has not
-//! yet published its attributes. Numbers are little-endian.
+//! Numbers are little-endian.
 
 use crate::node_message::NodeMessageError;
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -22,9 +21,7 @@ use reeve_raft::MemberId;
 pub(crate) const KIND_DIGEST_REQUEST: u8 = 32;
 /// Node message kind of a digest response.
 pub(crate) const KIND_DIGEST_RESPONSE: u8 = 33;
-/// Node message kind of a report that lists only the diverged members.
-pub(crate) const KIND_SHORT_REPORT: u8 = 34;
-/// Node message kind of a report that lists agreeing and diverged members.
+/// Node message kind of a report. Releases up to 0.7.0 also used 34.
 pub(crate) const KIND_REPORT: u8 = 35;
 
 const REQUEST_BYTES: usize = 8;
@@ -85,16 +82,15 @@ pub(crate) struct Report {
     pub(crate) index: u64,
     /// The majority's digest.
     pub(crate) digest: Digest,
-    /// The members that have the majority's digest; `None` in a short report.
-    pub(crate) agreeing: Option<Vec<MemberId>>,
+    /// The members that have the majority's digest.
+    pub(crate) agreeing: Vec<MemberId>,
     /// The members that have a different digest.
     pub(crate) differing: Vec<MemberId>,
 }
 
 impl Report {
-    /// Encodes the report, including the agreeing members.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let agreeing = self.agreeing.as_deref().unwrap_or_default();
+        let agreeing = &self.agreeing;
         let members = agreeing.len() + self.differing.len();
         let mut body = Vec::with_capacity(RESPONSE_BYTES + NUMBER_BYTES * (1 + members));
         put(&mut body, self.index, self.digest);
@@ -122,23 +118,8 @@ impl Report {
         Ok(Report {
             index,
             digest,
-            agreeing: Some(members),
+            agreeing: members,
             differing,
-        })
-    }
-
-    pub(crate) fn decode_short(mut body: Bytes) -> Result<Self, NodeMessageError> {
-        if body.len() < RESPONSE_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
-            return Err(NodeMessageError::Malformed(
-                "corruption verdict with an invalid length",
-            ));
-        }
-        let (index, digest) = get(&mut body);
-        Ok(Report {
-            index,
-            digest,
-            agreeing: None,
-            differing: numbers(body),
         })
     }
 }
@@ -191,7 +172,7 @@ mod tests {
             let report = Report {
                 index: 7,
                 digest: DIGEST,
-                agreeing: Some(vec![2, 3, 4]),
+                agreeing: vec![2, 3, 4],
                 differing,
             };
             let round_tripped = Report::decode(report.encode().into());
@@ -205,7 +186,6 @@ mod tests {
             let body = Bytes::from(vec![0; length]);
             assert!(DigestRequest::decode(body.clone()).is_err(), "{length}");
             assert!(DigestResponse::decode(body.clone()).is_err(), "{length}");
-            assert!(Report::decode_short(body.clone()).is_err(), "{length}");
             assert!(Report::decode(body).is_err(), "{length}");
         }
     }
@@ -231,7 +211,7 @@ mod tests {
         let report = Report {
             index: 7,
             digest: DIGEST,
-            agreeing: Some(vec![1, 2]),
+            agreeing: vec![1, 2],
             differing: vec![5],
         };
         let recorded = bytes("0700000000000000");
@@ -245,12 +225,6 @@ mod tests {
              010000000000000002000000000000000500000000000000",
         );
         assert_eq!(report.encode(), recorded);
-        assert_eq!(Report::decode(recorded), Ok(report.clone()));
-        let recorded = bytes("07000000000000000300000000000000ffffffffffffffff0500000000000000");
-        let short_report = Report {
-            agreeing: None,
-            ..report
-        };
-        assert_eq!(Report::decode_short(recorded), Ok(short_report));
+        assert_eq!(Report::decode(recorded), Ok(report));
     }
 }

@@ -4,8 +4,7 @@ use super::StepRefusal;
 use crate::node::Node;
 use crate::node::auth_state::{KIND_AUTH_STATE_REQUEST, KIND_AUTH_STATE_RESPONSE};
 use crate::node::corruption_check::{
-    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_REPORT,
-    KIND_SHORT_REPORT, Report,
+    DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, KIND_DIGEST_RESPONSE, KIND_REPORT, Report,
 };
 use crate::node::leases::{
     KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES, KIND_STAMP_REFUSALS, KIND_STAMPED_LEASE_REQUESTS,
@@ -81,9 +80,6 @@ impl<D: Disk> Node<D> {
             }
             KIND_DIGEST_RESPONSE => {
                 checks.handle_digest_response(raft, from, &DigestResponse::decode(body)?)
-            }
-            KIND_SHORT_REPORT => {
-                checks.handle_report(raft, pipeline, from, &Report::decode_short(body)?)
             }
             KIND_REPORT => checks.handle_report(raft, pipeline, from, &Report::decode(body)?),
             kind => return Err(NodeMessageError::Kind(kind)),

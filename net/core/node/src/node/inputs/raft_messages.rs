@@ -29,7 +29,6 @@ impl<D: Disk> Node<D> {
 
         self.progress.delivery.note_message(&self.raft, &message);
         self.leases.answering.note_message(&self.raft, from);
-        self.defer_entries_after_jump(&mut message);
 
         match &mut message.body {
             Body::Snapshot { .. } => return Err(StepRefusal::Snapshot { from }),

@@ -164,8 +164,7 @@ impl Answering {
             return Ok(());
         }
 
-        // The response to an empty message shows its sender that this leader checks stamps.
-        if requests.is_empty() || stamp.is_some_and(|stamp| !appended.accepts(raft, stamp)) {
+        if stamp.is_some_and(|stamp| !appended.accepts(raft, stamp)) {
             let numbers = requests.iter().map(|(number, _)| *number);
             self.refusals.entry(from).or_default().extend(numbers);
             return Ok(());

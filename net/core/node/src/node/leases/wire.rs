@@ -4,8 +4,7 @@ use crate::AuthStamp;
 use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, BytesMut};
 
-/// Node message kind of requests to the leader. Members of the previous release send no auth stamps until the leader has responded
-/// to a message without requests, with [`KIND_STAMP_REFUSALS`].
+/// Node message kind of requests to the leader.
 pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
 /// Node message kind of the leader's responses.
 pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;

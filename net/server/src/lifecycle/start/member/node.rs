@@ -50,6 +50,8 @@ pub(super) struct StartKind {
     pub(super) forces_new_cluster: bool,
     /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
     pub(super) is_copy: bool,
+    /// The revision of restored data whose jump is pending.
+    pub(super) revision_before_jump: Option<i64>,
 }
 
 /// Logs a notice from WAL recovery.
@@ -144,9 +146,12 @@ impl Member {
         if self.needs_defragmentation(&started.node.status()) {
             started.node.defragment();
         }
+
+        let node = &started.node;
         let kind = StartKind {
             forces_new_cluster,
             is_copy,
+            revision_before_jump: node.is_jump_pending().then(|| node.state().revision),
         };
         Ok(Recovered {
             started,

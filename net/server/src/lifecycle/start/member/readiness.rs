@@ -2,7 +2,7 @@
 
 use super::error::SetupError;
 use super::node::StartKind;
-use super::{Member, STOP_INTERVAL};
+use super::{Member, STOP_INTERVAL, revision};
 use crate::lifecycle::bootstrap::{
     Rebuilt, force_new_cluster, publish, record_origin, request_promotion,
 };
@@ -74,6 +74,7 @@ impl Member {
     ) -> Result<(), SetupError> {
         let report = async { waiting::report(&self.published).await };
         futures_lite::future::or(self.until_serving(handle), report).await?;
+        revision::report(handle, start).await;
 
         // The flag is spent before any client can add a member, which a second forced start would remove again.
         if start.forces_new_cluster {

@@ -1,0 +1,19 @@
+//! Logs what an operator should know about the revision at which a member starts to serve.
+
+use super::node::StartKind;
+use crate::replica::sequencer::SequencerHandle;
+use reeve_engine::mvcc::State;
+
+pub(super) async fn report(handle: &SequencerHandle, start: StartKind) {
+    // An unreadable store is reported by the requests that need it.
+    let Ok(state) = handle.read(|reader| State::load(&reader.view())).await else {
+        return;
+    };
+
+    if (start.revision_before_jump).is_some_and(|before| state.compacted > before) {
+        crate::info!(format!(
+            "the revision has jumped after the restore: it is {}, and revisions before {} are compacted",
+            state.revision, state.compacted,
+        ));
+    }
+}
