@@ -44,6 +44,8 @@ pub const FENCED: &str = "reeve.fenced";
 pub const FORCED: &str = "reeve.forced";
 /// The file in [`MEMBER`] that records that the member was removed from its cluster.
 pub const REMOVED: &str = "reeve.removed";
+/// The file in [`MEMBER`] that makes a founder wait for the dials of a cluster in which it may have run before.
+pub const UNCONFIRMED: &str = "reeve.unconfirmed";
 /// The file in [`MEMBER`] that records that self-repair found another process serving as this member.
 pub const DUPLICATE: &str = "reeve.duplicate";
 /// The file in [`MEMBER`] that makes a learner request its own promotion, because it was a voter in etcd.

@@ -2,7 +2,7 @@
 
 use crate::names::{
     FENCED, FORCED, IMPORTED, MIGRATING, ORIGIN, PENDING_PROMOTION, REBUILD_PLAN, RECORD, REMOVED,
-    RESTORED, RESTORING, etcd_segment_name,
+    RESTORED, RESTORING, UNCONFIRMED, etcd_segment_name,
 };
 use crate::plan::{Plan, Step};
 use crate::refusal::{DataDirectoryError, Reason, Refusal};
@@ -75,9 +75,15 @@ impl State {
         if has_pages {
             return Err(wal.refuse(Reason::LostWal(self.pages().path.clone())));
         }
-        let is_stale =
-            |name: &str| [FENCED, PENDING_PROMOTION, FORCED, REMOVED, IMPORTED].contains(&name);
-        let stale = self.member.remove_files(is_stale);
+        let markers = [
+            FENCED,
+            PENDING_PROMOTION,
+            FORCED,
+            REMOVED,
+            IMPORTED,
+            UNCONFIRMED,
+        ];
+        let stale = self.member.remove_files(|name| markers.contains(&name));
         Ok(Start::New(stale.then(self.unmark_restored())))
     }
 

@@ -62,6 +62,11 @@ impl Config {
             .find(|url| is_open(url))
     }
 
+    /// Whether other hosts can reach the peer port.
+    pub(crate) fn has_remote_peer_url(&self) -> bool {
+        self.listeners.listen_peer_urls.iter().any(is_remote)
+    }
+
     /// Checks that each port applies its certificate checks. Local processes may bypass them: installers add a loopback URL next to
     /// the TLS one, and a single member keeps the default peer URL.
     pub(crate) fn check_restrictions(&self) -> Result<(), Unenforced> {
@@ -84,10 +89,15 @@ impl Config {
 }
 
 fn is_open(url: &Url) -> bool {
+    !url.is_secure() && is_remote(url)
+}
+
+/// Whether other hosts can reach a listen URL.
+fn is_remote(url: &Url) -> bool {
     let is_loopback = url
         .bind_address()
         .is_some_and(|address| address.is_loopback());
-    !url.is_secure() && !url.is_unix() && !is_loopback
+    !url.is_unix() && !is_loopback
 }
 
 fn check_certificates(port: &TransportSecurity, prefix: &'static str) -> Result<(), Unenforced> {

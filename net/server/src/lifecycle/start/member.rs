@@ -2,6 +2,7 @@
 //! loop thread).
 
 mod error;
+mod founding;
 mod handover;
 mod node;
 mod peer_checks;
@@ -142,6 +143,11 @@ impl Member {
         if self.stays_removed() {
             self.report_removal();
             return Ok(Stop::Removed);
+        }
+
+        // An embedding program expects its member at once.
+        if control.is_none() && self.may_have_former_peers() {
+            self.mark_unconfirmed();
         }
 
         let on_bound = |listeners: &[UrlListener]| {

@@ -1,15 +1,22 @@
 //! Evidence that this member or its cluster has lost data. Either way, the member must stop and leave its files as they are.
 
+use super::origin::{OriginMismatch, Side};
 use crate::replica::storage::REBUILD;
 use reeve_raft::{Body, Entry, LogPoint, MemberId, Message, Raft};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DataLoss {
     #[error(
-        "this member has already been bootstrapped, as member {witness:x} reports, but its data is missing, including its votes \
-         and acknowledged entries. {REBUILD}"
+        "this member has already been bootstrapped or was removed, as member {witness:x} reports, but its data is missing, including \
+         its votes and acknowledged entries. {REBUILD}"
     )]
     Own { witness: MemberId },
+    #[error(
+        "this member has already been bootstrapped, as member {witness:x} reports, but has lost that data and founded an empty \
+         cluster from its flags. Its files are kept. To rejoin, move its data directory and any --wal-dir away, list the other \
+         members in --initial-cluster, and run `reeve rebuild`. To keep the new cluster instead, stop the members of the old one"
+    )]
+    Refounded { witness: MemberId },
     #[error(
         "the leader {leader:x} lacks entry {index}, which this member has committed. Another member has probably lost its data, or \
          was started from an older copy. This member may have the only copy of acknowledged writes, so it does not repair itself. \
@@ -19,6 +26,15 @@ pub(crate) enum DataLoss {
 }
 
 impl DataLoss {
+    /// The loss of this member's data, if a refused handshake with `witness` proves it.
+    pub(super) fn proven_by(mismatch: &OriginMismatch, witness: MemberId) -> Option<Self> {
+        match mismatch {
+            OriginMismatch::Emptied(Side::ThisMember) => Some(DataLoss::Own { witness }),
+            OriginMismatch::Refounded => Some(DataLoss::Refounded { witness }),
+            _ => None,
+        }
+    }
+
     /// Detects that the leader that has sent `message` has replaced a committed entry. Raft would acknowledge that entry unseen,
     /// and the corruption check would then blame this member.
     pub(crate) fn shown_by(message: &Message, raft: &Raft) -> Option<Self> {

@@ -263,7 +263,7 @@ async fn read_response(
                     welcome.from.check_release()?;
                     let origin = StatedOrigin::from_bytes(&welcome.origin);
                     // The origin comes before the ID, because a restore can give the member at this URL another ID.
-                    links.origin.check(hello.to, origin)?;
+                    links.check_handshake(hello.to, links.local.member, origin)?;
                     let (meant, answering) = (hello.to, welcome.from.member);
                     if meant != answering {
                         return Err(Refusal::WrongMember { meant, answering }.into());

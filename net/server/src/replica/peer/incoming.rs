@@ -6,6 +6,7 @@ use super::links::Links;
 use super::origin::{self, StatedOrigin};
 use super::outgoing::READ_TIMEOUT;
 use super::proof;
+use super::standing::judge;
 use crate::metrics::{self, PeerCounts};
 use crate::runtime::reactor;
 use crate::runtime::transport::TransportStream;
@@ -181,11 +182,9 @@ async fn handshake(
     let proven = proof::demand(&links.options.credentials, stream).await;
     let received = proven.and(received);
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
-    // An empty dialer has no data to defend, so it does learn of its removal.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster
-        && let Err(mismatch) = links.origin.check(hello.from.member, *origin)
-        && !(mismatch.is_about_empty_member() && links.is_removed(hello.from.member))
+        && let Err(mismatch) = links.check_handshake(hello.from.member, hello.to, *origin)
     {
         if mismatch.is_permanent() {
             links.note_foreign(hello.from.member);
@@ -450,11 +449,8 @@ fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> R
             }
             kind => return Err(format!("unexpected {kind:?} frame after the handshake")),
         };
-        // Either origin may have changed since the handshake.
-        links
-            .origin
-            .check(from, *origin)
-            .map_err(|mismatch| mismatch.to_string())?;
+        // Either origin may have changed since the handshake. That stops no member: an empty learner may just have been removed.
+        judge(links.encounter(from, *origin)).map_err(|mismatch| mismatch.to_string())?;
         links.inbox.put(inbound.lane, arrived);
     }
 

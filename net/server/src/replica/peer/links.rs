@@ -5,17 +5,15 @@ use super::data_loss::DataLoss;
 use super::inbox::{Inbox, PeerEvent};
 use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
-use super::origin::{
-    ForeignPeers, JUMP_PENDING, MAY_HAVE_MISSED_JOINS, OwnOrigin, SENDER_NEVER_RAN,
-};
+use super::origin::{ForeignPeers, OwnOrigin};
 use super::outgoing::Outgoing;
+use super::standing::Standing;
 use crate::config::Url;
 use crate::runtime::reactor::{self, NameResolver, Requester, Signal};
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::Rejections;
-use reeve_engine::disk::Disk;
 use reeve_engine::origin::LogOrigin;
-use reeve_node::{Node, NodeMessage};
+use reeve_node::NodeMessage;
 use reeve_peer::{Encoder, Hello, Lane, Local, refused_proposal};
 use reeve_raft::{MemberId, Message};
 use std::cell::{Cell, RefCell};
@@ -66,6 +64,8 @@ pub(crate) struct LinkOptions {
     pub(crate) names: NameResolver,
     /// Where foreign peers are recorded.
     pub(crate) foreign: ForeignPeers,
+    /// The sorted IDs of the members with which this member's flags have founded its cluster. Empty if it has joined or is forced.
+    pub(crate) founders: Vec<MemberId>,
 }
 
 struct Peer {
@@ -97,6 +97,9 @@ struct Remote {
 pub(crate) struct Links {
     pub(super) local: Local,
     pub(super) origin: OwnOrigin,
+    pub(super) standing: Cell<Standing>,
+    /// This process has started with entries from a leader, and has yet to catch up.
+    pub(super) is_returning: Cell<bool>,
     /// Raised after each handshake with a foreign peer.
     pub(crate) met_foreign_peer: Signal,
     data_loss: Cell<Option<DataLoss>>,
@@ -124,6 +127,8 @@ impl Links {
         let links = Rc::new(Links {
             local,
             origin: OwnOrigin::default(),
+            standing: Cell::default(),
+            is_returning: Cell::default(),
             met_foreign_peer: Signal::default(),
             data_loss: Cell::default(),
             found_data_loss: Signal::default(),
@@ -212,21 +217,6 @@ impl Links {
         self.has_leader.set(has_leader);
     }
 
-    /// Refuses restored peers until this member has received the data that was migrated from etcd.
-    pub(crate) fn expect_migrated_data(&self) {
-        self.origin.joins_migration.set(true);
-    }
-
-    /// Refuses empty peers until [`Links::note_caught_up`], because they may have joined while this member was down.
-    pub(crate) fn note_return(&self) {
-        self.origin.is_returning.set(true);
-    }
-
-    /// Records that this member has applied everything that was committed before it started.
-    pub(crate) fn note_caught_up(&self) {
-        self.origin.is_returning.set(false);
-    }
-
     pub(crate) fn report_data_loss(&self, loss: DataLoss) {
         self.data_loss.set(Some(loss));
         self.found_data_loss.raise();
@@ -240,33 +230,6 @@ impl Links {
             }
             self.found_data_loss.wait().await;
         }
-    }
-
-    /// States the origin of the node's log. Call it before sending the messages of a turn.
-    pub(crate) fn state_origin_of(&self, node: &Node<impl Disk>) {
-        let restored_index = node.state().digest.since;
-        let table = node.member_records();
-        // A restore makes every member a voter, whereas the seed of a migration lists its peers as learners.
-        let never_ran = restored_index != 0
-            && node.consensus().last_point().index == restored_index
-            && table.members.values().all(|member| !member.learner);
-        let members = table.members.values();
-        let started = members.filter(|member| !member.client_urls.is_empty());
-        // Otherwise this member would make a restored one exit as removed.
-        let removed = table.removed.iter().copied();
-        // Two quorums of an even number of voters share two members, and one of them still has its disk. A member that grows its
-        // cluster from one voter to two depends on that.
-        let voters = node.consensus().configuration().voters().len();
-        let may_have_missed_joins = self.origin.is_returning.get() && voters > 1 && voters % 2 == 1;
-
-        let flag = |flag, is_set| if is_set { flag } else { 0 };
-        self.set_origin(
-            node.origin(),
-            flag(SENDER_NEVER_RAN, never_ran)
-                | flag(JUMP_PENDING, node.is_jump_pending())
-                | flag(MAY_HAVE_MISSED_JOINS, may_have_missed_joins),
-            started.map(|member| member.id).chain(removed),
-        );
     }
 
     pub(super) fn set_origin(

@@ -5,7 +5,7 @@
 //! protocol over sockets, with bounded queues, batched writes, reconnect backoff and pings. Messages to a slow or unreachable peer
 //! are dropped, and Raft retransmits them. Such a peer therefore never holds unbounded memory or delays the others.
 //!
-//! It is enough that one of two members can dial the other; see `reverse`. `origin` keeps members with unrelated or lost data apart.
+//! It is enough that one of two members can dial the other; see `reverse`. `standing` keeps members with unrelated or lost data apart.
 //!
 //! `http` serves the HTTP/1 requests that members and tools send to the same port.
 //!
@@ -25,12 +25,15 @@ mod pending;
 mod port;
 mod proof;
 mod reverse;
+mod standing;
+mod statements;
 
 pub(crate) use activity::Activity;
 pub(crate) use data_loss::DataLoss;
 pub(crate) use inbox::PeerEvent;
 pub(crate) use links::{LinkOptions, Links, PeerAddress};
 pub(crate) use origin::ForeignPeers;
+pub(crate) use outgoing::REDIAL_PERIOD;
 pub(crate) use port::{HttpHandler, PeerPort};
 pub(crate) use proof::refuse_http;
 

@@ -2,11 +2,8 @@
 //!
 //! Both ends of a handshake state their origin. It becomes more precise when a member applies its first entries or a snapshot, so
 //! every ping repeats it, and a change is sent ahead of all later messages. A member without data states none.
-//!
-//! The same statements keep out a member that has lost its disk. It is *empty* like a new member: it has no entry from any leader.
-//! But it has forgotten its votes and acknowledgements, so it could elect a leader that lacks committed entries.
+//! `standing` decides from these statements whether two members replicate.
 
-use crate::runtime::planted::{Bug, is_planted};
 use reeve_engine::origin::LogOrigin;
 use reeve_raft::MemberId;
 use std::cell::{Cell, RefCell};
@@ -21,15 +18,15 @@ const EVIDENCE_LIFETIME: Duration = Duration::from_secs(10);
 /// What a member states about its log to one peer. It is encoded as the [`LogOrigin`] and a little-endian 64-bit word of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StatedOrigin {
-    log: LogOrigin,
-    flags: u64,
+    pub(super) log: LogOrigin,
+    pub(super) flags: u64,
 }
 
 /// The sender was restored, and has no entry beyond the restored data.
 pub(super) const SENDER_NEVER_RAN: u64 = 1;
 
-/// The recipient's member ID has started in the sender's log.
-const RECIPIENT_HAS_STARTED: u64 = 2;
+/// The recipient's member ID has started in the sender's log, or was removed from it.
+pub(super) const RECIPIENT_HAS_STARTED: u64 = 2;
 /// The sender was restored with a revision jump, which is still pending.
 pub(super) const JUMP_PENDING: u64 = 4;
 /// The sender has been down and has not caught up since, so it does not know who has joined in the meantime.
@@ -47,27 +44,8 @@ impl StatedOrigin {
         Some(StatedOrigin { log, flags })
     }
 
-    /// A member publishes its client URLs only after it has received entries. If it has none now, it was restored again since.
-    fn is_restored_after(self, other: Self) -> bool {
-        self.flags & SENDER_NEVER_RAN != 0 && other.flags & RECIPIENT_HAS_STARTED != 0
-    }
-
-    /// A peer that expects no jump could win the first election and omit it. If its cluster has started, the decision is made.
-    fn jumps_without(self, other: Self) -> bool {
-        self.flags & JUMP_PENDING != 0
-            && other.flags & JUMP_PENDING == 0
-            && !other.log.has_started()
-    }
-
-    /// Fails if the sender of this statement must not replicate with its recipient, which is empty.
-    fn check_empty_recipient(self, recipient: Side) -> Result<(), OriginMismatch> {
-        if self.flags & RECIPIENT_HAS_STARTED != 0 {
-            Err(OriginMismatch::Emptied(recipient))
-        } else if self.flags & MAY_HAVE_MISSED_JOINS != 0 && self.log.has_started() {
-            Err(OriginMismatch::MaybeEmptied(recipient))
-        } else {
-            Ok(())
-        }
+    pub(super) fn has(self, flag: u64) -> bool {
+        self.flags & flag != 0
     }
 }
 
@@ -76,12 +54,6 @@ impl StatedOrigin {
 pub(super) struct OwnOrigin {
     common: Cell<Option<StatedOrigin>>,
     started: RefCell<Vec<MemberId>>,
-    /// This member has left etcd without data, and expects that of the migration's seed.
-    pub(super) joins_migration: Cell<bool>,
-    /// This process has started with entries from a leader, and has yet to catch up.
-    pub(super) is_returning: Cell<bool>,
-    /// This member is not empty. That stays true while it installs a snapshot, and may state no origin.
-    has_entries: Cell<bool>,
 }
 
 impl OwnOrigin {
@@ -92,10 +64,6 @@ impl OwnOrigin {
         flags: u64,
         started: impl Iterator<Item = MemberId> + Clone,
     ) -> bool {
-        if log.is_some_and(|log| log.founding_entries == 0) {
-            self.has_entries.set(true);
-        }
-
         let common = log.map(|log| StatedOrigin { log, flags });
         let mut known = self.started.borrow_mut();
         let has_changed =
@@ -112,33 +80,6 @@ impl OwnOrigin {
             stated.flags |= RECIPIENT_HAS_STARTED;
         }
         Some(stated)
-    }
-
-    /// Fails if this member must not replicate with `peer`, which has stated this origin.
-    pub(super) fn check(
-        &self,
-        peer: MemberId,
-        stated: Option<StatedOrigin>,
-    ) -> Result<(), OriginMismatch> {
-        let own = self.stated_to(peer);
-        let is_restored = stated.is_some_and(|stated| stated.flags & SENDER_NEVER_RAN != 0);
-        // The seed serves as the only voter, so a vote for a restored peer would create a second cluster.
-        if own.is_none() && self.joins_migration.get() && is_restored {
-            return Err(OriginMismatch::NotMigrated);
-        }
-        check(own, stated)?;
-
-        // Both sides check, because a dialer learns the verdict only from the statement in the response.
-        match (own, stated) {
-            _ if is_planted(Bug::EmptiedPeerAccepted) => Ok(()),
-            (_, Some(stated)) if !self.has_entries.get() => {
-                stated.check_empty_recipient(Side::ThisMember)
-            }
-            (Some(own), Some(stated)) if stated.log.founding_entries != 0 => {
-                own.check_empty_recipient(Side::Peer)
-            }
-            _ => Ok(()),
-        }
     }
 }
 
@@ -193,40 +134,15 @@ pub(super) enum OriginMismatch {
          If too few of those are left, see --force-new-cluster"
     )]
     MaybeEmptied(Side),
+    #[error("this member has founded its cluster again, but has run before in the peer's")]
+    Refounded,
 }
 
 impl OriginMismatch {
     /// Whether the peer is foreign, and not just early or empty.
     pub(super) fn is_permanent(&self) -> bool {
-        !matches!(self, OriginMismatch::JumpUndecided) && !self.is_about_empty_member()
-    }
-
-    pub(super) fn is_about_empty_member(&self) -> bool {
-        matches!(
-            self,
-            OriginMismatch::Emptied(_) | OriginMismatch::MaybeEmptied(_)
-        )
-    }
-}
-
-/// Fails if both origins are known and conflict.
-fn check(own: Option<StatedOrigin>, peer: Option<StatedOrigin>) -> Result<(), OriginMismatch> {
-    let Some((own, peer)) = own.zip(peer) else {
-        return Ok(());
-    };
-    if own.log.conflicts_with(peer.log) {
-        Err(OriginMismatch::Logs {
-            own: own.log,
-            peer: peer.log,
-        })
-    } else if own.is_restored_after(peer) {
-        Err(OriginMismatch::RestoredAgain(Side::ThisMember))
-    } else if peer.is_restored_after(own) {
-        Err(OriginMismatch::RestoredAgain(Side::Peer))
-    } else if own.jumps_without(peer) || peer.jumps_without(own) {
-        Err(OriginMismatch::JumpUndecided)
-    } else {
-        Ok(())
+        use OriginMismatch::{Emptied, JumpUndecided, MaybeEmptied};
+        !matches!(self, JumpUndecided | Emptied(_) | MaybeEmptied(_))
     }
 }
 
@@ -309,84 +225,13 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_member_refuses_only_a_log_in_which_it_has_started() {
-        let log = LogOrigin::from_bytes(&[1; 40]);
-        let stated = |never_ran, started: &[MemberId], peer| {
-            let own = OwnOrigin::default();
-            let flags = if never_ran { SENDER_NEVER_RAN } else { 0 };
-            assert!(own.update(log, flags, started.iter().copied()));
-            assert!(!own.update(log, flags, started.iter().copied()));
-            let bytes = encode(own.stated_to(peer));
-            StatedOrigin::from_bytes(&bytes)
-        };
-        for (never_ran, started, is_foreign) in [
-            (true, [1, 2], true),
-            (true, [2, 3], false),
-            (false, [1, 2], false),
-        ] {
-            let first = stated(never_ran, &[], 2);
-            let second = stated(false, &started, 1);
-            assert_eq!(check(first, second).is_err(), is_foreign);
-            assert_eq!(check(second, first).is_err(), is_foreign);
-        }
-    }
+    fn a_statement_says_whether_its_recipient_has_started() {
+        let (own, log) = (OwnOrigin::default(), LogOrigin::from_bytes(&[1; 40]));
+        assert!(own.update(log, 0, [1, 2].into_iter()));
+        assert!(!own.update(log, 0, [1, 2].into_iter()));
 
-    #[test]
-    fn a_member_that_expects_no_jump_is_refused_until_either_side_has_started() {
-        let stated = |flags, start: u64| {
-            let words = [3, 7, start, 0, 0, flags].map(u64::to_le_bytes);
-            StatedOrigin::from_bytes(&words.concat())
-        };
-        for (one, other, is_refused) in [
-            (stated(JUMP_PENDING, 0), stated(0, 0), true),
-            (stated(JUMP_PENDING, 5), stated(0, 0), true),
-            (stated(JUMP_PENDING, 0), stated(JUMP_PENDING, 0), false),
-            (stated(JUMP_PENDING, 0), stated(0, 5), false),
-            (stated(0, 5), stated(0, 0), false),
-        ] {
-            for checked in [check(one, other), check(other, one)] {
-                let is_permanent = checked.err().map(|mismatch| mismatch.is_permanent());
-                assert_eq!(
-                    is_permanent,
-                    is_refused.then_some(false),
-                    "{one:?} {other:?}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn an_empty_member_is_refused_by_a_peer_that_knows_it_or_has_been_down() {
-        let log = |start: u64, founding_entries| {
-            let words = [0, 0, start, 0, founding_entries].map(u64::to_le_bytes);
-            LogOrigin::from_bytes(&words.concat())
-        };
-        let member = |log, flags, started: &[MemberId]| {
-            let own = OwnOrigin::default();
-            own.update(log, flags, started.iter().copied());
-            own
-        };
-        let (founder, joiner) = (member(log(0, 3), 0, &[]), member(None, 0, &[]));
-        let lagging = member(log(0, 0), 0, &[]);
-        let installing = member(log(0, 0), 0, &[]);
-        installing.update(None, 0, [].into_iter());
-
-        // Member 1 has data, and member 2 is checked against it.
-        for (first, is_refused) in [
-            (member(log(5, 0), 0, &[1, 2]), true),
-            (member(log(5, 0), MAY_HAVE_MISSED_JOINS, &[1]), true),
-            (member(log(5, 0), 0, &[1]), false),
-            (member(log(0, 0), MAY_HAVE_MISSED_JOINS, &[]), false),
-        ] {
-            let refusals = |second: &OwnOrigin| {
-                let by_first = first.check(2, second.stated_to(1));
-                [by_first, second.check(1, first.stated_to(2))].map(|checked| checked.is_err())
-            };
-            assert_eq!(refusals(&founder), [is_refused; 2], "{first:?}");
-            assert_eq!(refusals(&joiner), [false, is_refused], "{first:?}");
-            assert_eq!(refusals(&lagging), [false; 2], "{first:?}");
-            assert_eq!(refusals(&installing), [false; 2], "{first:?}");
-        }
+        let flags = [2, 3].map(|peer| own.stated_to(peer).map(|stated| stated.flags));
+        assert_eq!(flags, [Some(RECIPIENT_HAS_STARTED), Some(0)]);
     }
 
     #[test]

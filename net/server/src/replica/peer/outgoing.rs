@@ -1,11 +1,10 @@
 //! One outbound connection (lane) to one peer: dialing, the send queue and pings. If the peer offers a reverse link, the lane sends
 //! on that instead of dialing.
 
-use super::data_loss::DataLoss;
 use super::dial::{DialError, dial};
 use super::inbox::PeerEvent;
 use super::links::{Links, PeerAddress};
-use super::origin::{OriginMismatch, Side, StatedOrigin};
+use super::origin::StatedOrigin;
 use super::reverse::ReverseDialer;
 use crate::config::Url;
 use crate::metrics::{self, Count, PeerCounts, count};
@@ -35,6 +34,9 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first and the longest delay between attempts to connect, before jitter.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// The longest delay between attempts to connect: [`MAX_BACKOFF`] and its jitter.
+pub(crate) const REDIAL_PERIOD: Duration = Duration::from_secs(3);
 
 /// A connection that lasted this long counts as stable, so the backoff is reset when it closes.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -431,9 +433,6 @@ impl Outgoing {
                 .inbox
                 .put(self.lane, PeerEvent::Removed { by: self.peer });
             links.inbox.wake_sequencer();
-        }
-        if let DialError::Foreign(OriginMismatch::Emptied(Side::ThisMember)) = error {
-            links.report_data_loss(DataLoss::Own { witness: self.peer });
         }
         let is_foreign = match error {
             DialError::Foreign(mismatch) => mismatch.is_permanent(),

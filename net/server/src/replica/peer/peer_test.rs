@@ -105,6 +105,7 @@ impl MemberBuilder {
             local_address: None,
             names: self.names,
             foreign: ForeignPeers::default(),
+            founders: Vec::new(),
         };
         let links = Links::new(self.local, options, activity.clone());
         let listeners = vec![UrlListener {

@@ -10,6 +10,7 @@ mod mistaken_starts;
 mod slow_renewal;
 mod snapshot_count;
 mod upgrade;
+mod wiped_founder;
 
 use std::time::Duration;
 

@@ -50,6 +50,8 @@ pub(super) struct StartKind {
     pub(super) forces_new_cluster: bool,
     /// This single member starts on a copy of its files. They count as a copy until the new cluster identity is committed.
     pub(super) is_copy: bool,
+    /// This founder must wait for former peers before it serves.
+    pub(super) is_unconfirmed: bool,
     /// The revision of restored data whose jump is pending.
     pub(super) revision_before_jump: Option<i64>,
 }
@@ -151,6 +153,7 @@ impl Member {
         let kind = StartKind {
             forces_new_cluster,
             is_copy,
+            is_unconfirmed: self.is_unconfirmed(),
             revision_before_jump: node.is_jump_pending().then(|| node.state().revision),
         };
         Ok(Recovered {

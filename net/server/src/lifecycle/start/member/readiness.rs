@@ -74,6 +74,9 @@ impl Member {
     ) -> Result<(), SetupError> {
         let report = async { waiting::report(&self.published).await };
         futures_lite::future::or(self.until_serving(handle), report).await?;
+        if start.is_unconfirmed {
+            self.wait_for_former_peers().await?;
+        }
         revision::report(handle, start).await;
 
         // The flag is spent before any client can add a member, which a second forced start would remove again.

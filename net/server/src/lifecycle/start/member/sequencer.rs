@@ -2,14 +2,14 @@
 
 use super::error::SetupError;
 use super::handover::NodeAccess;
-use super::node::Recovered;
+use super::node::{Recovered, StartKind};
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
 use crate::lifecycle::bootstrap::force_new_cluster::{Refusal, markers};
 use crate::lifecycle::start::launch::ReactorSetup;
 use crate::metrics::TimedDisk;
 use crate::replica::events::EventRing;
-use crate::replica::peer::{HttpHandler, LinkOptions, Links, PeerPort};
+use crate::replica::peer::{DataLoss, HttpHandler, LinkOptions, Links, PeerPort};
 use crate::replica::sequencer::{Sequencer, SequencerSetup, report_own_removal};
 use crate::replica::storage::{FatalError, FileWatch, memory_limit};
 use crate::replica::store_reader::StoreReplacements;
@@ -48,7 +48,7 @@ const OUTVOTED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Member {
     /// Starts the peer links and the peer port, both on the current reactor.
-    fn start_links(&self, http: HttpHandler) -> (Rc<Links>, PeerPort) {
+    fn start_links(&self, http: HttpHandler, start: StartKind) -> (Rc<Links>, PeerPort) {
         let local = reeve_peer::Local {
             cluster: self.identity.cluster,
             member: self.identity.member,
@@ -56,6 +56,7 @@ impl Member {
             format: STORED_FORMAT,
             release: REEVE_VERSION.to_owned(),
         };
+        let founders = self.bootstrap.founders.iter().map(|founder| founder.id);
         let options = LinkOptions {
             frame_bytes: LINK_FRAME_BYTES.saturating_add(self.settings.request_bytes),
             seed: random(),
@@ -63,6 +64,7 @@ impl Member {
             names: NameResolver::default(),
             local_address: self.config.peer_source_address(),
             foreign: self.published.foreign.clone(),
+            founders: founders.filter(|_| !start.forces_new_cluster).collect(),
         };
         let links = Links::new(local, options, self.published.activity.clone());
         if self.joining.is_some() {
@@ -93,7 +95,7 @@ impl Member {
         let (mut node, pager) = (recovered.started.node, recovered.pager);
         self.advance_election_ticks(&mut node);
         let watch = node.disk().namespace().cloned().map(FileWatch::start);
-        let (links, port) = self.start_links(http);
+        let (links, port) = self.start_links(http, recovered.kind);
         if node.consensus().last_point().term > FOUNDING_TERM {
             links.note_return();
         }
@@ -212,6 +214,10 @@ impl Member {
         let loss = links.data_loss().await;
         self.published
             .fail(FatalError::NeedsRepair(loss.to_string()));
+        // Otherwise each restart would serve the new cluster until the next dial.
+        if matches!(loss, DataLoss::Refounded { .. }) {
+            self.mark_unconfirmed();
+        }
         stop.raise_for(Stop::Failed);
     }
 

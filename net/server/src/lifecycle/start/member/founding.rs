@@ -1,0 +1,52 @@
+//! Keeps a founder that has lost its disk from serving an empty store.
+//!
+//! If its flags list only itself, it has no peer to ask, and leads at once. Only the dial of a former peer shows that it has run
+//! before (see `peer::standing`), so it waits for one before it serves. A marker file carries that wait across restarts.
+
+use super::Member;
+use crate::replica::peer::REDIAL_PERIOD;
+use crate::replica::storage::FatalError;
+use crate::runtime::log::DisplayValue;
+use crate::runtime::reactor;
+use reeve_datadir::failure::Failure;
+use reeve_datadir::files;
+use reeve_datadir::names::UNCONFIRMED;
+
+impl Member {
+    /// Whether this start founds a cluster alone, at an address that the members of an earlier one may still dial.
+    pub(super) fn may_have_former_peers(&self) -> bool {
+        let is_new = !self.bootstrap.begun;
+        is_new && self.bootstrap.founders.len() == 1 && self.config.has_remote_peer_url()
+    }
+
+    /// Makes every start wait for former peers, until one of them has heard from none.
+    pub(super) fn mark_unconfirmed(&self) {
+        warn_of(files::replace(&self.directory().join(UNCONFIRMED), b""));
+    }
+
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.directory().join(UNCONFIRMED).exists()
+    }
+
+    /// Waits until every running peer of an earlier cluster has had time to dial.
+    pub(super) async fn wait_for_former_peers(&self) -> Result<(), FatalError> {
+        crate::info!(
+            "waiting for peers that know this member from an earlier cluster, before it serves the one that it has founded",
+            "duration" => REDIAL_PERIOD,
+        );
+        reactor::sleep(REDIAL_PERIOD).await;
+        if let Some(error) = self.published.fatal_error() {
+            return Err(error);
+        }
+
+        warn_of(files::remove(&self.directory().join(UNCONFIRMED)));
+        Ok(())
+    }
+}
+
+/// The marker only decides about the wait, so a failure need not end the start.
+fn warn_of(outcome: Result<(), Failure>) {
+    if let Err(failure) = outcome {
+        crate::warn!("failed to update a marker in the data directory", "error" => DisplayValue(failure));
+    }
+}
