@@ -52,6 +52,11 @@ pub(crate) fn has_origin(member: &Path) -> bool {
     origin_path(member).exists()
 }
 
+/// Whether these files have run elsewhere, and never here.
+pub(crate) fn is_copy(member: &Path) -> bool {
+    has_origin(member) && is_first_start_here(member)
+}
+
 /// Ends the first start in this directory.
 pub(crate) fn record_origin(member: &Path) {
     let path = origin_path(member);

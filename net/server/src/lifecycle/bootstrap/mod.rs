@@ -22,7 +22,7 @@ mod wiped;
 pub use rebuild::{ClientOptionError, ClientOptions, rebuild};
 
 pub(crate) use command_format::command_format;
-pub(crate) use copied::{has_origin, is_first_start_here, record_origin};
+pub(crate) use copied::{is_copy, is_first_start_here, record_origin};
 pub(crate) use discovery::find_by_srv;
 pub(crate) use error::BootstrapError;
 pub(crate) use localhost::with_known_peer_url;

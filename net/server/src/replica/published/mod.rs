@@ -3,6 +3,7 @@
 pub(crate) mod freeze;
 mod hash_cache;
 mod quota_exemption;
+mod rollback;
 mod space_alarm;
 mod stall;
 
@@ -17,6 +18,7 @@ use quota_exemption::QuotaExemption;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
 use reeve_node::{FOUNDING_TERM, Node};
+use rollback::Rollback;
 use space_alarm::SpaceAlarm;
 use stall::PublishedStall;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -34,6 +36,7 @@ pub(crate) struct Published {
     /// The client connections of all reactors.
     pub(crate) clients: Arc<Controls>,
     pub(crate) stall: PublishedStall,
+    pub(crate) rollback: Rollback,
     /// The origin of the millisecond timestamps.
     start: Instant,
     /// The time of the last leader change. If there is no leader, this is when the previous leader was lost.
@@ -155,6 +158,7 @@ impl Published {
             foreign: ForeignPeers::default(),
             diverged_members: Mutex::default(),
             stall: PublishedStall::default(),
+            rollback: Rollback::new(),
             start: Instant::now(),
             leader_changed_ms: AtomicU64::default(),
             elected_ms: AtomicU64::default(),

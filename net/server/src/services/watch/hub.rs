@@ -318,6 +318,11 @@ impl Hub {
 
     /// Cancels a watcher, if it exists, and sends the confirmation.
     pub(super) fn cancel(&self, stream: u64, id: i64) {
+        self.cancel_as_compacted(stream, id, 0);
+    }
+
+    /// Like [`Hub::cancel`]. A `compact_revision` other than 0 tells the client to read its keys again.
+    pub(super) fn cancel_as_compacted(&self, stream: u64, id: i64, compact_revision: i64) {
         let started_at = Instant::now();
         let mut state = self.state.borrow_mut();
         let Some(open) = state.streams.get_mut(&stream) else {
@@ -331,6 +336,7 @@ impl Hub {
             header: Some(self.handle.header(revision)),
             watch_id: id,
             canceled: true,
+            compact_revision,
             ..pb::WatchResponse::default()
         };
         if let Some(open) = state.streams.get(&stream) {

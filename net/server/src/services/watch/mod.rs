@@ -265,6 +265,8 @@ fn create(
         no_delete,
         progress_notify: request.progress_notify,
     };
+
+    let rolled_back_to = revision_after_rollback(&stream.hub, request.start_revision)?;
     let created = stream.hub.create(
         stream.number,
         request.watch_id,
@@ -274,7 +276,9 @@ fn create(
     )?;
     match created {
         Creation::Created(id) => {
-            if options.progress_notify {
+            if let Some(current) = rolled_back_to {
+                stream.hub.cancel_as_compacted(stream.number, id, current);
+            } else if options.progress_notify {
                 stream
                     .hub
                     .notify_on_reads(&context.connection, stream.number, id);
@@ -284,4 +288,20 @@ fn create(
         Creation::DuplicateId => refuse("mvcc: duplicate watch ID provided on the WatchStream"),
         Creation::TooMany => refuse("etcdserver: too many watchers for the memory limit"),
     }
+}
+
+/// The current revision, if a watcher that begins at `start` shows that this member runs on an older copy of its files.
+fn revision_after_rollback(hub: &Hub, start: i64) -> Result<Option<i64>, PageAccessError> {
+    let published = &hub.handle().published;
+    // A member that has been added since may be ahead of this one.
+    if !published.rollback.is_suspected(Instant::now()) || !published.activity.all().is_empty() {
+        return Ok(None);
+    }
+
+    let current = hub.header()?.revision;
+    if start <= current + 1 {
+        return Ok(None);
+    }
+    published.rollback.report(start, current);
+    Ok(Some(current))
 }

@@ -13,20 +13,20 @@ use reeve_testing::{run, scheduler, wait};
 /// Release 0.8.0, which discards the entry of a jump before it accepts later ones.
 const RELEASED: &str = "released/ad4777cb/reeve";
 
-fn revision(server: &Server) -> i64 {
+pub(super) fn revision(server: &Server) -> i64 {
     let get = || run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
     let header = wait::until_ok(TIMEOUT, get).header;
     header.expect("no header").revision
 }
 
 /// Writes a key, and returns the revision that a client has then seen.
-fn write(server: &Server, key: &str) -> i64 {
+pub(super) fn write(server: &Server, key: &str) -> i64 {
     put(server, key);
     revision(server)
 }
 
 /// Asserts that the member is past `seen`, and tells a watcher that has seen it to read its keys again.
-fn assert_jumped(operator: &Operator, server: &Server, seen: i64) {
+pub(super) fn assert_jumped(operator: &Operator, server: &Server, seen: i64) {
     let current = revision(server);
     assert!(
         (seen + 1..10_i64.pow(14)).contains(&current),

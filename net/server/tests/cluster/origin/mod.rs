@@ -1,5 +1,6 @@
 //! Members replicate only with members whose data has the same origin.
 
+mod copied;
 mod jump;
 mod random;
 mod runbooks;

@@ -2,7 +2,7 @@
 
 use super::replay_prefetch::prefetch_for_replay;
 use super::{Member, random};
-use crate::lifecycle::bootstrap::{command_format, has_origin, is_first_start_here, record_origin};
+use crate::lifecycle::bootstrap::{command_format, is_copy, is_first_start_here, record_origin};
 use crate::metrics::TimedDisk;
 use crate::replica::pager::Pager;
 use crate::replica::storage::{
@@ -207,7 +207,7 @@ impl Member {
         if is_single {
             node.renew_cluster_identity();
         }
-        let is_copy = is_single && has_origin(member);
+        let is_copy = is_single && is_copy(member);
         if !is_copy {
             record_origin(member);
         }

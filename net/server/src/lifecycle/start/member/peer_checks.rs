@@ -5,6 +5,7 @@ use crate::lifecycle::bootstrap::force_new_cluster::markers::{self, Markers};
 use crate::lifecycle::bootstrap::force_new_cluster::survey::Surveyor;
 use crate::lifecycle::bootstrap::force_new_cluster::{self, ForceError};
 use crate::lifecycle::bootstrap::initial_check::{self, CheckError};
+use crate::lifecycle::bootstrap::is_copy;
 use crate::metrics::TimedDisk;
 use crate::replica::journal::system_time_ms;
 use crate::replica::peer::http::PeerClient;
@@ -61,7 +62,8 @@ impl Member {
         let flag_is_set = self.config.recovery.force_new_cluster;
         let is_due = force_new_cluster::should_apply(flag_is_set, self.directory(), survey)?;
 
-        if is_due && self.record_jump(&mut log.wal, &store.store, disk)? {
+        let is_copy = is_copy(self.directory());
+        if is_due && self.record_jump(is_copy, &mut log.wal, &store.store, disk)? {
             // Until the jump is complete, its entry keeps the next start from adding another. Afterwards, only this does.
             markers::spend_flag(self.directory())?;
         }
@@ -75,16 +77,17 @@ impl Member {
     }
 
     /// If the revision of the forced cluster is to jump, records the forcing and the jump in the WAL, and returns true. The start of
-    /// the node applies them.
+    /// the node applies them. Like other voters, the original of a copy may have issued later revisions.
     pub(super) fn record_jump(
         &self,
+        is_copy: bool,
         wal: &mut Wal,
         store: &Store,
         disk: &mut TimedDisk,
     ) -> Result<bool, NodeError> {
         let exact_bump = self.config.recovery.exact_bump;
         let jump = match exact_bump.or(self.config.recovery.bump_amount) {
-            None if has_other_voters(wal, store, disk)? => {
+            None if is_copy || has_other_voters(wal, store, disk)? => {
                 Jump::ToFloor(floor_at(system_time_ms()))
             }
             None | Some(0) => return Ok(false),

@@ -13,6 +13,7 @@ use crate::services::{Cluster, require_authentication};
 use reeve_engine::auth::AuthState;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 impl Member {
     /// Waits until this reactor may serve clients. Only the first reactor that serves them proposes anything.
@@ -76,6 +77,9 @@ impl Member {
         futures_lite::future::or(self.until_serving(handle), report).await?;
         if start.is_unconfirmed {
             self.wait_for_former_peers().await?;
+        }
+        if start.is_copy {
+            self.published.rollback.suspect(Instant::now());
         }
         revision::report(handle, start).await;
 

@@ -1,4 +1,4 @@
-//! Logs what an operator should know about the revision at which a member starts to serve.
+//! Reports what may be unexpected about the revision at which a member starts to serve.
 
 use super::node::StartKind;
 use crate::replica::sequencer::SequencerHandle;

@@ -60,7 +60,8 @@ impl Member {
             if is_planted(Bug::JumpByFixedAmount) && self.config.recovery.bump_amount.is_none() {
                 force_with_jump(Jump::By(1_000_000_000), wal, store, &mut disk).map_err(failure)?;
             }
-            self.record_jump(wal, store, &mut disk).map_err(failure)?;
+            self.record_jump(false, wal, store, &mut disk)
+                .map_err(failure)?;
         }
 
         if let Some(precision_ms) = host.lease_checkpoint_precision_ms() {
