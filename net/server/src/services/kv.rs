@@ -9,6 +9,7 @@ use super::{convert, encode, errors, range};
 use crate::metrics::{begin_put, end_put};
 use crate::protocols::grpc::{self, RequestContext, Responder, Router, Status};
 use crate::replica::auth::Proposer;
+use crate::replica::failure::Failure;
 use crate::replica::sequencer::{Outcome, SequencerHandle};
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::Priority;
@@ -18,7 +19,8 @@ use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::kv_methods;
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::Need;
-use reeve_engine::command::{Body, Compact};
+use reeve_engine::command::{Body, Compact, Refusal};
+use reeve_engine::mvcc::{State, load_bump};
 use std::rc::Rc;
 
 /// Registers the service.
@@ -230,25 +232,41 @@ async fn compact(
         physical: request.physical,
     });
     let proposed = handle.authorize_and_propose(&context, &[Need::Root], &body, Priority::System);
-    match proposed.await? {
-        Ok(Applied::Compacted {
-            revision,
-            compacted,
-            ..
-        }) => {
-            if request.physical {
-                handle.await_compaction(compacted).await?;
-            }
-            // etcd counts a compaction as one range, because it reads the revision for the response.
-            let operations = Operations {
-                ranges: 1,
-                ..Operations::default()
-            };
-            operations.count();
-            Ok(encode::header_only(&handle.header(revision)))
+    let revision = match proposed.await? {
+        Ok(Applied::Compacted { revision, .. }) => revision,
+        Err(Failure::Refused(refusal @ Refusal::Compacted { .. })) => {
+            let revision = revision_if_jumped_to(&handle, request.revision).await?;
+            revision.ok_or(refusal)?
         }
-        other => Err(unexpected(other)),
+        other => return Err(unexpected(other)),
+    };
+
+    if request.physical {
+        handle.await_compaction(request.revision).await?;
     }
+    // etcd counts a compaction as one range, because it reads the revision for the response.
+    let operations = Operations {
+        ranges: 1,
+        ..Operations::default()
+    };
+    operations.count();
+    Ok(encode::header_only(&handle.header(revision)))
+}
+
+/// The current revision, if the last compaction was a jump of the revision to `target`.
+///
+/// No client has asked for that compaction, so a request for it succeeds. Only the response differs: every release refuses the entry.
+async fn revision_if_jumped_to(
+    handle: &SequencerHandle,
+    target: i64,
+) -> Result<Option<i64>, Failure> {
+    let read = handle.read(|reader| {
+        let view = reader.view();
+        Ok((State::load(&view)?, load_bump(&view)?))
+    });
+    let (state, bump) = read.await?;
+    let has_jumped = state.compacted == target && bump.is_some_and(|bump| bump.main == target);
+    Ok(has_jumped.then_some(state.revision))
 }
 
 /// The status for an outcome that the caller did not expect: a failure, or the result of a different kind of command.

@@ -302,3 +302,33 @@ fn every_forced_survivor_passes_the_lost_revisions_and_a_single_member_keeps_its
     let kept = force(2).argument("--force-new-cluster-bump-amount=0");
     assert_eq!(operator.ctl(&kept.start(), "get kept --rev=2"), "kept\nv\n");
 }
+
+#[test]
+fn the_revision_of_a_jump_can_be_compacted() {
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(old)) = (Operator::new("jump::compact"), programs::fetched(RELEASED))
+    else {
+        return;
+    };
+    let (mut cluster, _) = restored_cluster(&operator);
+    spawn_as(&mut cluster, 0, &old);
+    (1..3).for_each(|member| cluster.respawn(member));
+    await_ready(&mut cluster, &[0, 1, 2]);
+    let server = &cluster.members[1];
+    let is_refused = |revision: i64| {
+        let compacted = operator.try_ctl(server, &format!("compact {revision}"));
+        compacted.stderr.contains("has been compacted")
+    };
+
+    let jumped = revision(server);
+    operator.ctl(server, &format!("compact {jumped}"));
+    operator.ctl(server, &format!("compact --physical {jumped}"));
+    operator.ctl(server, "defrag");
+    assert!(is_refused(jumped - 1));
+    assert_agree(&operator, &cluster);
+
+    // As in etcd, a client's own compaction cannot be repeated.
+    let later = revision(server);
+    operator.ctl(server, &format!("compact {later}"));
+    assert!(is_refused(later) && is_refused(jumped));
+}
