@@ -10,6 +10,7 @@
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Writer, bad_record};
+use std::time::Duration;
 
 const KEY: &[u8] = b"jump";
 
@@ -25,11 +26,23 @@ const FALLBACK_AMOUNT: u64 = 1_000_000_000;
 /// The highest revision that a jump reaches. Snapshots with a higher one are refused.
 const HIGHEST_TARGET: i64 = i64::MAX / 2;
 
+/// A smaller lead of the revision over the floor is explained by the skew between the members' clocks.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
+
 /// The floor at a time in milliseconds since the Unix epoch. It is at least 1.
 #[must_use]
 pub fn floor_at(time_ms: i64) -> u64 {
     let elapsed_ms = u64::try_from(time_ms.saturating_sub(FLOOR_EPOCH_MS)).unwrap_or(0);
     elapsed_ms.saturating_mul(FLOOR_PER_MS).max(1)
+}
+
+/// How long the floor needs from this time to reach `revision`, unless that is within the skew of clocks. Until then, two recoveries
+/// from the same data can issue the same revisions.
+#[must_use]
+pub fn lead_over_clock(revision: i64, time_ms: i64) -> Option<Duration> {
+    let reached_ms = FLOOR_EPOCH_MS.saturating_add_unsigned(revision.unsigned_abs() / FLOOR_PER_MS);
+    let lead_ms = u64::try_from(reached_ms.saturating_sub(time_ms)).ok()?;
+    Some(Duration::from_millis(lead_ms)).filter(|lead| *lead > CLOCK_TOLERANCE)
 }
 
 /// How far the revision rises.
@@ -112,6 +125,18 @@ mod tests {
             assert!(second >= first + 100_000, "{backup}");
             assert!(third >= second + 100_000, "{backup}");
         }
+    }
+
+    #[test]
+    fn a_revision_leads_only_a_clock_that_is_well_behind_its_jump() {
+        let jumped_ms = FLOOR_EPOCH_MS + YEAR_MS;
+        let revision = Jump::ToFloor(floor_at(jumped_ms)).target(22);
+        let lead = |behind_ms| lead_over_clock(revision, jumped_ms - behind_ms);
+
+        assert_eq!([-1000, 0, 5000].map(lead), [None; 3]);
+        assert_eq!(lead(3_600_000), Some(Duration::from_secs(3600)));
+        assert_eq!(lead_over_clock(22, jumped_ms), None);
+        assert!(lead_over_clock(22, 0).is_some());
     }
 
     #[test]

@@ -48,6 +48,7 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     found.check_v2_access(cluster);
     found.check_versions(cluster);
     found.check_clocks(cluster);
+    found.0.extend(super::revision::finding(cluster));
     found.0.extend(super::backup::finding(cluster, now as f64));
     found.0.sort_by_key(|finding| finding.severity);
     found.0

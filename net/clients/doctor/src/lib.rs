@@ -20,6 +20,7 @@ mod paging;
 mod phrase;
 mod ranks;
 pub mod reported;
+mod revision;
 mod space;
 mod state;
 mod watchers;

@@ -4,6 +4,7 @@ use super::alarm;
 use super::cluster::ClusterOptions;
 use crate::config::{CLUSTER_VERSION, COMMIT, ETCD_VERSION, REEVE_VERSION};
 use crate::metrics::{self, Exposition, Kind};
+use crate::replica::journal::system_time_ms;
 use crate::replica::published::Published;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::budget::budget;
@@ -12,6 +13,7 @@ use crate::runtime::tls::CertificateFiles;
 use reeve_api::etcdserverpb::AlarmType;
 use reeve_engine::auth::AuthState;
 use reeve_engine::btree::{TreeId, View as _};
+use reeve_engine::jump::lead_over_clock;
 use reeve_engine::mvcc::State;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -196,10 +198,12 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
 
 #[rustfmt::skip]
 fn store(state: &State, auth: &AuthState, keys: u64, to: &mut Exposition) {
+    let lead = lead_over_clock(state.revision, system_time_ms()).unwrap_or_default();
     for (name, help, value) in [
         ("etcd_debugging_mvcc_current_revision", "The revision of the store.", state.revision),
         ("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", state.compacted),
         ("reeve_history_revisions", "Revisions since the last compaction.", state.revision - state.compacted.max(1)),
+        ("reeve_revision_ahead_of_clock_seconds", "Time until the revision jump of a recovery can pass the current revision; 0 up to a minute.", lead.as_secs().cast_signed()),
         ("etcd_debugging_mvcc_keys_total", "Number of keys.", i64::try_from(keys).unwrap_or(i64::MAX)),
         ("etcd_debugging_auth_revision", "The revision of users and roles.", i64::try_from(auth.revision).unwrap_or(i64::MAX)),
     ] {

@@ -332,3 +332,38 @@ fn the_revision_of_a_jump_can_be_compacted() {
     operator.ctl(server, &format!("compact {later}"));
     assert!(is_refused(later) && is_refused(jumped));
 }
+
+#[test]
+fn a_revision_that_is_ahead_of_the_clock_is_reported() {
+    const AHEAD: &str = "the revision is ahead of the clock";
+    let _permit = scheduler::shared();
+    let (Some(operator), Some(oracle)) =
+        (Operator::new("jump::ahead"), Oracle::find("jump::ahead"))
+    else {
+        return;
+    };
+    let is_reported = |server: &Server| operator.try_ctl(server, "doctor").stdout.contains(AHEAD);
+
+    // An ordinary jump ends exactly at the clock.
+    let mut server = Launch::under_test().start();
+    operator.ctl(&server, "snapshot save backup");
+    operator.restore(&mut server, "backup", SAME_TOKEN);
+    server.restart();
+    put(&server, "key");
+    assert!(!is_reported(&server));
+    assert!(!server.stderr.lines_so_far().concat().contains(AHEAD));
+
+    // A migration keeps the revision that etcd has reached.
+    let (reeve, etcdutl) = (server.launch(), oracle.etcdutl());
+    let flags = "backup --bump-revision=1000000000000000 --mark-compacted";
+    operator.restore_with(&etcdutl, &mut server, flags, SAME_TOKEN);
+    let etcd = Launch::program(etcdutl.with_file_name("etcd")).data_dir(server.data_dir());
+    let etcd = etcd.peer_port(server.peer_port());
+    let mut etcd = etcd.membership(reeve.cluster_config()).start_serving();
+    put(&etcd, "key");
+    etcd.terminate();
+
+    let server = reeve.start();
+    assert_logs(&server, &[AHEAD]);
+    assert!(is_reported(&server));
+}

@@ -1,7 +1,9 @@
 //! Reports what may be unexpected about the revision at which a member starts to serve.
 
 use super::node::StartKind;
+use crate::replica::journal::system_time_ms;
 use crate::replica::sequencer::SequencerHandle;
+use reeve_engine::jump::lead_over_clock;
 use reeve_engine::mvcc::State;
 
 pub(super) async fn report(handle: &SequencerHandle, start: StartKind) {
@@ -15,5 +17,13 @@ pub(super) async fn report(handle: &SequencerHandle, start: StartKind) {
             "the revision has jumped after the restore: it is {}, and revisions before {} are compacted",
             state.revision, state.compacted,
         ));
+    }
+    if let Some(lead) = lead_over_clock(state.revision, system_time_ms()) {
+        crate::warn!(
+            "the revision is ahead of the clock, so two recoveries from the same backup would issue the same revisions",
+            "revision" => state.revision,
+            "ahead-by" => lead,
+            "what-to-do" => "correct the clock; if it is right, raise the revision by a larger exact amount at each recovery",
+        );
     }
 }
