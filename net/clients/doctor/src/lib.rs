@@ -17,6 +17,7 @@ pub mod metrics;
 mod never_joined;
 mod origin;
 mod paging;
+mod peer_port;
 mod phrase;
 mod ranks;
 pub mod reported;

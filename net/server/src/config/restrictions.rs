@@ -67,6 +67,16 @@ impl Config {
         self.listeners.listen_peer_urls.iter().any(is_remote)
     }
 
+    /// A peer URL on which other hosts can act as a member, without a certificate or a secret.
+    pub(crate) fn unprotected_peer_url(&self) -> Option<&Url> {
+        let asks_for_certificates = self.peer_transport_security.asks_for_certificates();
+        let is_protected = |url: &Url| {
+            !is_unset(&self.security.peer_secret_file) || (url.is_secure() && asks_for_certificates)
+        };
+        let mut urls = self.listeners.listen_peer_urls.iter();
+        urls.find(|url| is_remote(url) && !is_protected(url))
+    }
+
     /// Checks that each port applies its certificate checks. Local processes may bypass them: installers add a loopback URL next to
     /// the TLS one, and a single member keeps the default peer URL.
     pub(crate) fn check_restrictions(&self) -> Result<(), Unenforced> {
@@ -123,5 +133,43 @@ fn check_bypass(
             Err(Unenforced::Plaintext(prefix, name, url.to_string()))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remote_peer_url_needs_a_secret_or_certificates() {
+        for (urls, has_ca, has_secret, is_unprotected) in [
+            ("http://10.0.0.1:2380", false, false, true),
+            ("https://10.0.0.1:2380", false, false, true),
+            (
+                "https://10.0.0.1:2380,http://0.0.0.0:2381",
+                true,
+                false,
+                true,
+            ),
+            (
+                "https://10.0.0.1:2380,http://localhost:2381",
+                true,
+                false,
+                false,
+            ),
+            ("http://10.0.0.1:2380", false, true, false),
+            ("http://127.0.0.1:2380", false, false, false),
+        ] {
+            let file = |is_set| if is_set { "file" } else { "" };
+            let mut config = Config::default();
+            config.listeners.listen_peer_urls = Url::parse_list(urls).unwrap();
+            config.peer_transport_security.trusted_ca_file = file(has_ca).into();
+            config.security.peer_secret_file = file(has_secret).into();
+            assert_eq!(
+                config.unprotected_peer_url().is_some(),
+                is_unprotected,
+                "{urls}"
+            );
+        }
     }
 }

@@ -27,6 +27,7 @@ pub(super) async fn collect(handle: &SequencerHandle, options: &ClusterOptions) 
     let (published, own) = (&handle.published, handle.identity.member);
     member(published, own, &mut to);
     peers(published, own, &mut to);
+    peer_port(published, options, &mut to);
     client_memory(&mut to);
     super::clients::expose_limits(&published.clients, &mut to);
     to.single(
@@ -194,6 +195,21 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
         let labels = [("Local", &*own), ("Remote", &*peer)];
         to.sample(name, &labels, disconnection_count as f64);
     }
+}
+
+fn peer_port(published: &Published, options: &ClusterOptions, to: &mut Exposition) {
+    to.single(
+        Kind::Gauge,
+        "reeve_peer_secret_enabled",
+        "Whether this member has a peer secret.",
+        gauge_of(options.credentials.has_peer_secret()),
+    );
+    to.single(
+        Kind::Gauge,
+        "reeve_peer_port_bypasses_auth",
+        "Whether authentication is enabled, but other hosts need neither a certificate nor a secret on the peer port.",
+        gauge_of(published.auth().enabled && options.has_unprotected_peer_url),
+    );
 }
 
 #[rustfmt::skip]

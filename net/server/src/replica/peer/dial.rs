@@ -7,7 +7,7 @@ use crate::config::Url;
 use crate::runtime::reactor::{self, Requester};
 use crate::runtime::transport::{Socket, Stream, TlsStream, TransportStream};
 use reeve_peer::{
-    Direction, FrameError, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, MAGIC, Malformed,
+    Direction, FrameError, FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, MAGIC, Malformed,
     Output, Refusal, Welcome,
 };
 use std::io;
@@ -235,6 +235,16 @@ async fn exchange_hello(
     {
         stream.write_all(proof.as_bytes()).await?;
         return read_response(&stream, &hello, links).await;
+    }
+
+    // A peer with a secret would have sent a challenge. One line is enough for all the links to a peer.
+    let is_first_link = hello.lane == Lane::Prompt && hello.direction == Direction::Forward;
+    if response.is_ok() && is_first_link && links.options.credentials.has_peer_secret() {
+        crate::warn!(
+            "replicating with a member that has no peer secret",
+            "remote-peer-id" => format!("{:x}", hello.to),
+            "what-to-do" => "set --peer-secret-file on that member, or remove it from the cluster",
+        );
     }
     response
 }

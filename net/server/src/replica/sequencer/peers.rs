@@ -2,6 +2,7 @@
 
 use super::members::Membership;
 use super::timing::TickSchedule;
+use crate::config::Url;
 use crate::metrics::TimedDisk;
 use crate::replica::peer::{DataLoss, Links, PeerEvent};
 use crate::runtime::log::RepeatedLines;
@@ -60,14 +61,27 @@ pub(super) struct Peers {
     pub(super) links: Rc<Links>,
     warnings: PeerWarnings,
     logged_role: Role,
+    unprotected_url: Option<Url>,
 }
 
 impl Peers {
-    pub(super) fn new(links: Rc<Links>) -> Self {
+    pub(super) fn new(links: Rc<Links>, unprotected_url: Option<Url>) -> Self {
         Peers {
             links,
             warnings: PeerWarnings::default(),
             logged_role: Role::Follower,
+            unprotected_url,
+        }
+    }
+
+    /// Call this when authentication turns out to be enabled, at a start or later.
+    pub(super) fn warn_if_unprotected(&self) {
+        if let Some(url) = &self.unprotected_url {
+            crate::warn!(
+                "the peer port bypasses authentication: any host that reaches it can act as a member",
+                "listen-peer-url" => url.to_string(),
+                "what-to-do" => "set --peer-secret-file on all members, or use https with --peer-trusted-ca-file",
+            );
         }
     }
 

@@ -20,7 +20,7 @@ use super::reactors::Reactors;
 use super::timing::Timing;
 use super::tokens::Tokens;
 use super::{LeaseQuery, ReadKind, Reply, Submission, ToReactor, consensus};
-use crate::config::FollowerCommitPolicy;
+use crate::config::{FollowerCommitPolicy, Url};
 use crate::metrics::{
     PutTracePoint, TimedDisk, is_warming_up, record_catch_ups, record_ranks, record_trace_point,
 };
@@ -63,6 +63,8 @@ pub(crate) struct SequencerSetup {
     pub(crate) replacements: Arc<StoreReplacements>,
     /// Connections to the peers.
     pub(crate) links: Rc<Links>,
+    /// A peer URL that needs neither a certificate nor a secret.
+    pub(crate) unprotected_peer_url: Option<Url>,
     /// This member's auth tokens.
     pub(crate) authentication: Arc<Authentication>,
     /// The heartbeat interval.
@@ -114,7 +116,7 @@ impl Sequencer {
             reactors: Reactors::new(setup.submissions, setup.reactors, setup.events),
             proposals: Proposals::new(setup.published, setup.timeout, setup.election, now),
             lease_batches: LeaseBatches::new(setup.election, now),
-            peers: Peers::new(setup.links),
+            peers: Peers::new(setup.links, setup.unprotected_peer_url),
             follower_commit: FollowerCommitSwitch::new(setup.follower_commit),
             membership: Membership::new(&node, setup.known_members, setup.tick, now),
             transfer: LeadershipTransfer::new(setup.election),
@@ -438,6 +440,9 @@ impl Sequencer {
         if self.published.auth() != auth_before {
             // If a reactor's queue is full, its streams notice the change before they send anything.
             self.reactors.notify_all(|| ToReactor::AuthChanged);
+            if self.published.auth().enabled && !auth_before.enabled {
+                self.peers.warn_if_unprotected();
+            }
         }
         self.monitors.quota.check(&self.published);
         self.node.save_space(self.monitors.quota.is_nearly_used());

@@ -48,6 +48,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) max_learners: u32,
     /// The TLS credentials for requests to other members.
     pub(crate) credentials: Arc<Credentials>,
+    /// Whether other hosts can use the peer port without a certificate or a secret.
+    pub(crate) has_unprotected_peer_url: bool,
     /// The certificates whose expiry the metrics report.
     pub(crate) certificates: Arc<CertificateFiles>,
 }
@@ -59,6 +61,7 @@ impl ClusterOptions {
             strict: config.cluster.strict_reconfig_check,
             max_learners: u32::try_from(config.cluster.max_learners).unwrap_or(u32::MAX),
             credentials: Arc::clone(credentials),
+            has_unprotected_peer_url: config.unprotected_peer_url().is_some(),
             certificates: Arc::new(CertificateFiles::new(config)),
         }
     }

@@ -132,6 +132,7 @@ impl Member {
             page_file: self.files.namespace().handle_path(&self.files.pages()),
             replacements,
             links,
+            unprotected_peer_url: self.config.unprotected_peer_url().cloned(),
             authentication: Arc::clone(&self.authentication),
             tick,
             timeout: self.settings.timeout,
