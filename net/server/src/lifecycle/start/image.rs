@@ -27,7 +27,8 @@ const USUAL_PLACES: [&str; 6] = [
 /// The member would serve an empty store next to existing data.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{found} holds a member's data, but {used} does not: set the data directory to {found}, or move the data away",
+    "{found} holds a member's data, but {used} does not: set the data directory to {found}, or move the data away. If it is in an \
+     anonymous volume that you no longer need, run `docker compose up --renew-anon-volumes`",
     found = .0.display(),
     used = .1.display()
 )]

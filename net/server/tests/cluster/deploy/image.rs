@@ -181,8 +181,9 @@ fn the_image_serves_no_empty_store_next_to_a_directory_on_its_volume() {
     std::fs::write(snap.join("db"), "").expect("failed to write the file");
 
     let exit = start_script(folder.path(), &[("ETCD_DATA_DIR", "")]).run_until_exit();
-    let refusal = "mine/ holds a member's data";
-    assert!(exit.stderr.contains(refusal), "{}", exit.stderr);
+    for text in ["mine/ holds a member's data", "--renew-anon-volumes"] {
+        assert!(exit.stderr.contains(text), "{}", exit.stderr);
+    }
 }
 
 #[test]

@@ -103,3 +103,18 @@ fn the_command_etcd_serves_no_empty_store_next_to_data() {
         .start("/default.etcd", &["--data-dir=second"])
         .wait_for_log(READY);
 }
+
+#[test]
+fn the_refusal_names_the_flag_that_drops_an_anonymous_volume() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("the_refusal_names_the_flag_that_drops_an_anonymous_volume") {
+        return;
+    }
+    // Compose keeps the volume that the image declares when another one is added.
+    let container = Container::new();
+    container.start("/unused", &[]).wait_for_log(READY);
+
+    let flag = format!("--data-dir={}", container.path("/etcd-data").display());
+    let refused = container.start("/etcd-data", &[&flag]);
+    refused.wait_for_log("docker compose up --renew-anon-volumes");
+}
