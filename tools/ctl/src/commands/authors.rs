@@ -70,10 +70,8 @@ impl Authors {
             };
             let response: RevisionTimesResponse = response.read().unwrap_or_default();
 
-            // A member of release 0.7.0 sends no users.
-            let mut users = response.users.into_iter();
-            for (revision, time_ms) in revisions.iter().zip(response.times_ms) {
-                let user = users.next().unwrap_or_default();
+            let authors = response.times_ms.into_iter().zip(response.users);
+            for (revision, (time_ms, user)) in revisions.iter().zip(authors) {
                 self.insert(*revision, Author::new(time_ms, &user));
             }
         }
