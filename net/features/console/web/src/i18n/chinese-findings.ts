@@ -12,7 +12,7 @@ export const chineseFindings: Record<string, string> = {
   'backup-lacks-snapshot': '持续备份缺少一个应有的快照，最新状态可能无法恢复',
   'backup-stale': '持续备份已过时：归档进程已有 {age} 秒未能保存变更或快照',
   'backup-unchecked': '无法检查持续备份：归档进程可能向 {name} 报告，而该成员的指标无法读取',
-  'bring-member-back': '请恢复缺失的成员，或先将其移除再添加新成员。',
+  'bring-member-back': '请恢复缺失的成员。如果其主机已不存在，请先将其移除再添加新成员。',
   'catching-up': '{name} 正在接收{stage}：已接收 {sent}，共约 {total}，{outlook}',
   'causes-of-elections': '磁盘慢、网络慢或 CPU 不足都会导致选举超时。',
   'certificate-expired': '{owner} 的一个证书已于 {period}前过期：{subject}',
@@ -129,7 +129,7 @@ export const chineseFindings: Record<string, string> = {
   'renew-certificate': '请续期该证书；文件会自动重新加载，无需重启。',
   'repair-link': '两者都在运行。请检查它们的对等 URL 之间的防火墙和路由，以及它们的对等证书。它们的日志给出了具体错误。',
   'restart-or-replace':
-    '请重启它。如果它已丢失，请先运行 `reevectl member remove`，再用 `reevectl member add --learner` 添加新成员。',
+    '请重启它。如果它运行的是 Reeve 且数据已丢失或损坏，请先在其主机上运行 `reeve rebuild`。如果主机已不存在，请运行 `reevectl member remove`，再用 `reevectl member add --learner` 添加新成员。',
   'restore-all-members': '请停止所有成员并在每个成员上恢复同一个快照，或用 --force-new-cluster 从一个成员继续运行。',
   'restore-quorum': '请重启成员，直到恢复法定人数。如果它们已永久丢失，请参阅 --force-new-cluster。',
   'revision-ahead': '修订版本超前于 {names} 的时钟：从同一备份恢复两次会产生相同的修订版本',
