@@ -569,7 +569,7 @@ pub(crate) struct Mirror {
     /// Destination password for authentication
     #[arg(long)]
     pub(crate) dest_password: Option<String>,
-    /// What to do with keys that only the destination has, if the source's history shows no deletion [default: exit and list them]
+    /// What to do at the start with keys under the prefix that only the destination has [default: exit and list them]
     #[arg(long, value_enum)]
     pub(crate) surplus_keys: Option<SurplusKeys>,
     /// Interval between progress reports

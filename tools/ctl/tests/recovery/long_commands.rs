@@ -264,7 +264,7 @@ fn a_mirror_writes_without_the_read_permission_and_ends_when_its_watch_is_refuse
 }
 
 #[test]
-fn a_write_only_mirror_repeats_deletions_and_waits_for_a_quorum() {
+fn a_write_only_mirror_keeps_surplus_keys_and_waits_for_a_quorum() {
     if !has_programs() {
         return;
     }
@@ -283,11 +283,13 @@ fn a_write_only_mirror_repeats_deletions_and_waits_for_a_quorum() {
     let store = Store::new(&source);
     store.put("a/deleted", "1");
     store.delete_prefix("a");
+    store.put("a/first", "1");
     let flags = "--dest-user=mirror:secret --prefix=a --command-timeout=2s --report-interval=50ms";
     let mirror = start(
         &source,
         &format!("make-mirror {} {flags}", members[0].endpoint()),
     );
+    mirror.wait_for_log("cannot read the destination's prefix");
     mirror.next_stdout_line(|line| line == "1");
 
     members[1..].iter_mut().for_each(Server::kill);
@@ -296,7 +298,8 @@ fn a_write_only_mirror_repeats_deletions_and_waits_for_a_quorum() {
     members[1..].iter_mut().for_each(Server::restart);
 
     mirror.next_stdout_line(|line| line == "2");
-    assert_eq!(Store::new(&members[0]).contents(), ["a/new=1"]);
+    let copied = Store::new(&members[0]).contents();
+    assert_eq!(copied, ["a/deleted=1", "a/first=1", "a/new=1"]);
 }
 
 #[test]

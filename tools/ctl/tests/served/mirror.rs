@@ -1,8 +1,8 @@
 //! Tests of `make-mirror`.
 
-use crate::servers::{Server, with_each};
-use reeve_testing::assert_success;
+use crate::servers::{Server, TIMEOUT, with_each};
 use reeve_testing::command::Running;
+use reeve_testing::{assert_success, wait_until};
 
 #[test]
 fn the_initial_copy_is_paged_by_size() {
@@ -28,7 +28,7 @@ fn the_initial_copy_is_paged_by_size() {
 }
 
 #[test]
-fn a_restarted_mirror_removes_deleted_keys_and_asks_about_others() {
+fn a_mirror_deletes_at_its_start_only_when_told_to() {
     with_each(|source, program| {
         let destination = Server::start(program);
         let line = [
@@ -44,34 +44,44 @@ fn a_restarted_mirror_removes_deleted_keys_and_asks_about_others() {
             let keys = destination.ctl("get b --from-key --keys-only");
             Vec::from_iter(keys.split_whitespace()).join(" ")
         };
+        let assert_refused = |key: &str| {
+            let before = destination.ctl("get b --from-key");
+            let mut refused = Running::start(&mut source.command(&line));
+            wait_until!(
+                TIMEOUT,
+                refused.process.exit_status().is_some()
+                    || destination.ctl("get b --from-key") != before,
+                "the mirror did not exit"
+            );
+            assert_eq!(destination.ctl("get b --from-key"), before);
+
+            let output = refused.finish(TIMEOUT);
+            let named = format!("1 key that the source lacks:\n  {key:?}\n");
+            assert!(
+                output.code == Some(1) && output.stderr.contains(&named),
+                "{output:?}"
+            );
+        };
+
+        // The source once had a key with the name of the destination's own.
+        for line in ["put a/own 1", "del a/own", "put a/1 1", "put a/2 1"] {
+            source.ctl(line);
+        }
         destination.ctl("put other 1");
-        for key in 1..=4 {
-            source.ctl(&format!("put a/{key} 1"));
-        }
-        assert_eq!(mirror(&[], "4"), "b/1 b/2 b/3 b/4 other");
+        destination.ctl("put b/own 1");
+        assert_refused("b/own");
+        destination.ctl("del b/own");
+        assert_eq!(mirror(&[], "2"), "b/1 b/2 other");
 
-        for line in ["del a/1", "del a/2", "put a/2 again"] {
-            source.ctl(line);
-        }
-        assert_eq!(mirror(&[], "4"), "b/2 b/3 b/4 other");
+        // A key that was deleted and created again is not surplus.
+        source.ctl("del a/2");
+        source.ctl("put a/2 again");
+        assert_eq!(mirror(&[], "2"), "b/1 b/2 other");
 
-        // Revisions 9 to 12. The compaction hides the first deletion.
-        for line in [
-            "del a/3",
-            "put c 1",
-            "put c 2",
-            "del a/4",
-            "compaction 11 --physical",
-        ] {
-            source.ctl(line);
-        }
-        let refused = source.run(&line);
-        assert!(
-            refused.code == Some(1) && refused.stderr.contains("1 key that"),
-            "{refused:?}"
-        );
-        assert!(refused.stderr.contains("\"b/3\""), "{refused:?}");
-        assert_eq!(mirror(&["--surplus-keys=keep"], "2"), "b/2 b/3 other");
+        destination.ctl("put b/1 rewritten");
+        source.ctl("del a/1");
+        assert_refused("b/1");
+        assert_eq!(mirror(&["--surplus-keys=keep"], "1"), "b/1 b/2 other");
         assert_eq!(mirror(&["--surplus-keys=delete"], "2"), "b/2 other");
     });
 }
