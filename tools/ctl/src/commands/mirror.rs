@@ -1,6 +1,7 @@
 //! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
 mod destination;
+mod leases;
 mod surplus;
 
 use super::Context;
@@ -13,15 +14,16 @@ use crate::key_range::interval;
 use crate::options::{Globals, Mirror};
 use crate::output::print;
 use bytes::Bytes;
-use destination::{Destination, Write};
+use destination::{Destination, Outcome, Write};
+use leases::Leases;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
-use reeve_api::mvccpb::{Event, event::EventType};
+use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 use reeve_client::Watch;
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// How often an idle mirror checks that the destination still has its data.
+/// How often a mirror looks for leases to renew, and an idle one checks that the destination still has its data.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
@@ -51,47 +53,71 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
     context.globals.login()?;
 
     let destination = Client::retrying(&globals, &[destination.to_owned()], UNLIMITED).await?;
-    let copy = Replicator {
-        destination: Destination::new(destination),
-        total: Cell::new(0),
-        mirror: &mirror,
-    };
+    let destination = Destination::new(destination);
     let (source, _) = context.connect_retrying(UNLIMITED).await?;
+
+    let range = interval(&mirror.prefix, true, false);
+    let total = Cell::new(0);
+    let mut replicator = Replicator {
+        mirror: &mirror,
+        source: &source,
+        destination: &destination,
+        leases: Leases::new(&source, destination.client(), range.0.clone()),
+        last_renewal: Instant::now(),
+        range,
+        total: &total,
+    };
     tokio::select! {
-        outcome = copy.run(&source) => outcome,
-        () = copy.report(mirror.report_interval.0) => Ok(()),
+        outcome = replicator.run() => outcome,
+        () = report(&total, mirror.report_interval.0) => Ok(()),
     }
 }
 
+async fn report(total: &Cell<u64>, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        print(total.get().to_string());
+    }
+}
+
+/// Renewals run between the writes, so that the leases always describe what the destination has.
 struct Replicator<'a> {
-    destination: Destination,
-    total: Cell<u64>,
     mirror: &'a Mirror,
+    source: &'a Client,
+    destination: &'a Destination,
+    leases: Leases<'a>,
+    last_renewal: Instant,
+    /// The mirrored keys of the source.
+    range: (Bytes, Bytes),
+    total: &'a Cell<u64>,
 }
 
 impl Replicator<'_> {
-    async fn report(&self, interval: Duration) {
-        loop {
-            tokio::time::sleep(interval).await;
-            print(self.total.get().to_string());
-        }
-    }
-
-    async fn run(&self, source: &Client) -> Result<(), Failure> {
-        let (key, range_end) = interval(&self.mirror.prefix, true, false);
-        let revision = match self.mirror.rev {
-            // Copy the keys at one revision, then watch from the next.
-            ..=1 => self.copy_all(source).await? + 1,
-            revision => revision,
+    async fn run(&mut self) -> Result<(), Failure> {
+        let copies_all = self.mirror.rev <= 1;
+        let revision = if copies_all {
+            self.copy_all().await? + 1
+        } else {
+            self.mirror.rev
         };
+        let (key, range_end) = self.range.clone();
         let request = pb::WatchCreateRequest {
             key,
             range_end,
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
-        let mut watcher = BufferedWatch::new(Watch::new(source.inner(), request));
+        let mut watcher = BufferedWatch::new(Watch::new(self.source.inner(), request));
+
+        if !copies_all {
+            // The leases of an earlier run are no longer renewed, and the watch does not report their keys.
+            let is_older = |kv: &KeyValue| kv.lease != 0 && kv.mod_revision < revision;
+            let copying = self.copy(self.range.clone(), 0, is_older);
+            watcher.receive_during(copying).await?;
+        }
+
         loop {
+            watcher.receive_during(self.keep_leased_copies()).await?;
             let Ok(update) = tokio::time::timeout(CHECK_INTERVAL, watcher.next()).await else {
                 watcher.receive_during(self.destination.check()).await?;
                 continue;
@@ -103,19 +129,18 @@ impl Replicator<'_> {
 
             for events in by_revision(&update.events) {
                 for events in events.chunks(self.mirror.max_txn_ops.max(1)) {
-                    let writes: Vec<_> = events.iter().map(|event| self.write(event)).collect();
-                    watcher.receive_during(self.apply(&writes)).await?;
+                    watcher.receive_during(self.apply(events)).await?;
                 }
             }
         }
     }
 
-    /// Makes the destination equal to the source, and returns the revision at which the source was read.
-    async fn copy_all(&self, source: &Client) -> Result<i64, Failure> {
-        let range = interval(&self.mirror.prefix, true, false);
+    /// Copies all keys at one revision, and returns it.
+    async fn copy_all(&mut self) -> Result<i64, Failure> {
+        let source = self.source;
         // Only the header is needed, so count one key rather than the whole range.
         let request = pb::RangeRequest {
-            key: range.0.clone(),
+            key: self.range.0.clone(),
             count_only: true,
             ..pb::RangeRequest::default()
         };
@@ -125,48 +150,103 @@ impl Replicator<'_> {
         let found: pb::RangeResponse = response.read()?;
         let revision = found.header.map_or(0, |header| header.revision);
 
-        let stale =
-            surplus::keys_to_delete(self.mirror, source, revision, &self.destination).await?;
-        for keys in stale.chunks(self.mirror.max_txn_ops.max(1)) {
-            let deletes = keys.iter().map(|key| Write {
-                key: self.destination_key(key),
-                value: None,
+        let surplus =
+            surplus::keys_to_delete(self.mirror, source, revision, self.destination).await?;
+        for keys in surplus.chunks(self.mirror.max_txn_ops.max(1)) {
+            let deletions = keys.iter().map(|key| {
+                let kv = KeyValue {
+                    key: key.clone(),
+                    ..KeyValue::default()
+                };
+                event(EventType::Delete, kv)
             });
-            self.apply(&Vec::from_iter(deletes)).await?;
+            self.apply(&Vec::from_iter(deletions)).await?;
         }
 
-        let mut pages = Pages::new(source, range, revision).with_short_pages();
+        self.copy(self.range.clone(), revision, |_| true).await?;
+        Ok(revision)
+    }
+
+    /// Copies the selected keys of a range, as of `revision`, or of the latest if that is 0.
+    async fn copy(
+        &mut self,
+        range: (Bytes, Bytes),
+        revision: i64,
+        is_selected: impl Fn(&KeyValue) -> bool,
+    ) -> Result<(), Failure> {
+        let mut pages = Pages::new(self.source, range, revision).with_short_pages();
         loop {
+            self.renew_if_due().await?;
             let page = pages.next().await?;
             if page.is_empty() {
-                return Ok(revision);
+                return Ok(());
             }
-            for kv in page {
-                let write = Write {
-                    key: self.destination_key(&kv.key),
-                    value: Some(kv.value),
-                };
-                self.apply(&[write]).await?;
+            for kv in page.into_iter().filter(&is_selected) {
+                self.apply(&[event(EventType::Put, kv)]).await?;
             }
         }
     }
 
-    async fn apply(&self, writes: &[Write]) -> Result<(), Failure> {
-        self.destination.apply(writes).await?;
-        self.total.set(self.total.get() + writes.len() as u64);
+    /// Renews the leases, and puts back the copies that have expired.
+    async fn keep_leased_copies(&mut self) -> Result<(), Failure> {
+        self.renew_if_due().await?;
+        let expired = self.leases.take_expired();
+        let Some((first, last)) = expired.keys().next().zip(expired.keys().next_back()) else {
+            return Ok(());
+        };
+
+        // If the source has changed a key since, the watch still has to deliver that change, in its order.
+        let is_unchanged = |kv: &KeyValue| expired.get(&kv.key) == Some(&kv.mod_revision);
+        let range = (first.clone(), [&last[..], &[0]].concat().into());
+        self.copy(range, 0, is_unchanged).await
+    }
+
+    async fn renew_if_due(&mut self) -> Result<(), Failure> {
+        if self.last_renewal.elapsed() >= CHECK_INTERVAL {
+            self.leases.renew().await?;
+            self.last_renewal = Instant::now();
+        }
         Ok(())
     }
 
-    fn write(&self, event: &Event) -> Write {
-        let kv = event.kv.clone().unwrap_or_default();
-        Write {
-            key: self.destination_key(&kv.key),
-            value: (event.r#type() == EventType::Put).then_some(kv.value),
+    /// Applies changes of the source in one transaction.
+    async fn apply(&mut self, events: &[Event]) -> Result<(), Failure> {
+        self.renew_if_due().await?;
+        let changes = || {
+            let events = events.iter();
+            events.filter_map(|event| Some((event.r#type(), event.kv.as_ref()?)))
+        };
+
+        loop {
+            let mut writes = Vec::new();
+            for (kind, kv) in changes() {
+                writes.push(Write {
+                    key: self.destination_key(&kv.key),
+                    value: (kind == EventType::Put).then(|| kv.value.clone()),
+                    lease: self.leases.counterpart(kv.lease).await?,
+                });
+            }
+            if self.destination.apply(&writes).await? == Outcome::Applied {
+                break;
+            }
+            changes().for_each(|(_, kv)| self.leases.forget(kv.lease));
         }
+
+        changes().for_each(|(_, kv)| self.leases.record(kv));
+        self.total.set(self.total.get() + events.len() as u64);
+        Ok(())
     }
 
     fn destination_key(&self, key: &[u8]) -> Bytes {
         replace_prefix(key, &self.mirror.prefix, destination_prefix(self.mirror))
+    }
+}
+
+fn event(kind: EventType, kv: KeyValue) -> Event {
+    Event {
+        r#type: kind.into(),
+        kv: Some(kv),
+        prev_kv: None,
     }
 }
 

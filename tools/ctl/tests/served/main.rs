@@ -8,6 +8,7 @@ mod lease_ids;
 mod locks;
 mod members;
 mod mirror;
+mod mirrored_leases;
 mod older_etcdctl;
 mod servers;
 mod store;

@@ -5,7 +5,7 @@ use super::{Client, Leader, decode_error};
 use bytes::Bytes;
 use prost::Message;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -60,5 +60,11 @@ impl Duplex {
             .await?;
         client.has_responded.set(true);
         Ok(response)
+    }
+
+    /// Lets the server end the stream. etcd counts each stream that a client cancels as a failed request.
+    pub(super) async fn close(mut self, client: &Client) {
+        drop(self.requests);
+        let _ = timeout(client.request_timeout, self.responses.message()).await;
     }
 }

@@ -1,10 +1,11 @@
-//! Keeps a lease alive, and tracks how long it is sure to exist.
+//! Keeps leases alive, and tracks how long one is sure to exist.
 
 use super::duplex::Duplex;
 use super::retry::Backoff;
 use super::{Client, Leader, UNLIMITED};
 use crate::describe_status;
 use reeve_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, lease_methods};
+use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
@@ -21,6 +22,33 @@ pub enum LeaseError {
     /// Another attempt would fail in the same way.
     #[error("{}", describe_status(.0))]
     Failed(Status),
+}
+
+impl Client {
+    /// Renews these leases once, in one round trip. Returns those that have expired or were revoked.
+    ///
+    /// # Errors
+    /// See [`Client::call`].
+    pub async fn renew_leases(&self, ids: &[i64]) -> Result<HashSet<i64>, Status> {
+        let mut ended = HashSet::new();
+        let mut requests = ids.iter().map(|&id| LeaseKeepAliveRequest { id });
+        let Some(first) = requests.next() else {
+            return Ok(ended);
+        };
+
+        let path = lease_methods::LEASE_KEEP_ALIVE;
+        let mut stream = Duplex::open(self, path, &first, Leader::Optional).await?;
+        requests.for_each(|request| stream.send(&request));
+        for _ in ids {
+            let response: LeaseKeepAliveResponse = stream.response(self).await?;
+            if response.ttl <= 0 {
+                ended.insert(response.id);
+            }
+        }
+
+        stream.close(self).await;
+        Ok(ended)
+    }
 }
 
 /// A successful renewal. The server starts the TTL after the request was sent, so counting from then is safe.

@@ -12,7 +12,7 @@ use reeve_api::etcdserverpb::{
     self as pb, cluster_methods, kv_methods, request_op::Request, response_op::Response,
 };
 use std::cell::{Cell, RefCell};
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// The comparisons need the read permission, and make the request larger.
 const GUARD_REFUSALS: [Code; 3] = [
@@ -28,6 +28,15 @@ pub(super) struct Write {
     pub(super) key: Bytes,
     /// `None` deletes the key.
     pub(super) value: Option<Bytes>,
+    /// A lease of the destination, or 0.
+    pub(super) lease: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Applied,
+    /// One of the leases has expired, so nothing was written.
+    LeaseNotFound,
 }
 
 impl Write {
@@ -37,6 +46,7 @@ impl Write {
             Some(value) => Request::RequestPut(pb::PutRequest {
                 key,
                 value,
+                lease: self.lease,
                 ..pb::PutRequest::default()
             }),
             None => Request::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -67,7 +77,8 @@ impl Write {
         let Some(Response::ResponseRange(found)) = &read.response else {
             return false;
         };
-        found.kvs.first().map(|kv| &kv.value) == self.value.as_ref()
+        let stored = found.kvs.first().map(|kv| (&kv.value, kv.lease));
+        stored == self.value.as_ref().map(|value| (value, self.lease))
     }
 }
 
@@ -102,6 +113,10 @@ impl Destination {
             readable_key: RefCell::default(),
             is_write_only: Cell::new(false),
         }
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.client
     }
 
     /// The keys in a range, or `None` if the user may not read all of it.
@@ -170,7 +185,7 @@ impl Destination {
     }
 
     /// Applies the writes atomically.
-    pub(super) async fn apply(&self, writes: &[Write]) -> Result<(), Failure> {
+    pub(super) async fn apply(&self, writes: &[Write]) -> Result<Outcome, Failure> {
         if self.is_write_only.get() {
             // This needs a quorum but no permission, so it waits out an outage before the write that cannot be repeated.
             let request = pb::MemberListRequest { linearizable: true };
@@ -202,7 +217,8 @@ impl Destination {
                         .set(status.code() == Code::PermissionDenied);
                     return self.apply_without_retry(writes).await;
                 }
-                response => response?.read()?,
+                Err(status) => return refused(writes, status),
+                Ok(response) => response.read()?,
             };
             self.advance(response.header, response.succeeded && has_put(writes))?;
             self.readable_key
@@ -213,25 +229,39 @@ impl Destination {
             if response.succeeded
                 || (attempts > 1 && reads.all(|(write, read)| write.is_applied(read)))
             {
-                return Ok(());
+                return Ok(Outcome::Applied);
             }
         }
     }
 
     /// Sends the smallest request that has this effect.
-    async fn apply_without_retry(&self, writes: &[Write]) -> Result<(), Failure> {
-        if let [write] = writes
+    async fn apply_without_retry(&self, writes: &[Write]) -> Result<Outcome, Failure> {
+        let client = self.client.inner();
+        let header = if let [write] = writes
             && let Request::RequestPut(put) = write.request()
         {
-            let response = self.client.call(kv_methods::PUT, &put).await?;
-            return self.advance(response.read::<pb::PutResponse>()?.header, true);
-        }
-
-        let request = pb::TxnRequest {
-            success: operations(writes, Write::request),
-            ..pb::TxnRequest::default()
+            let response = client.call_decoded::<pb::PutResponse>(kv_methods::PUT, &put);
+            response.await.map(|response| response.header)
+        } else {
+            let request = pb::TxnRequest {
+                success: operations(writes, Write::request),
+                ..pb::TxnRequest::default()
+            };
+            let response = client.call_decoded::<pb::TxnResponse>(kv_methods::TXN, &request);
+            response.await.map(|response| response.header)
         };
-        let response = self.client.call(kv_methods::TXN, &request).await?;
-        self.advance(response.read::<pb::TxnResponse>()?.header, has_put(writes))
+
+        match header {
+            Ok(header) => self.advance(header, has_put(writes))?,
+            Err(status) => return refused(writes, status),
+        }
+        Ok(Outcome::Applied)
     }
+}
+
+fn refused(writes: &[Write], status: Status) -> Result<Outcome, Failure> {
+    if status.code() == Code::NotFound && writes.iter().any(|write| write.lease != 0) {
+        return Ok(Outcome::LeaseNotFound);
+    }
+    Err(status.into())
 }
