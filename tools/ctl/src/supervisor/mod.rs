@@ -4,6 +4,7 @@
 //! and after it has died. All three stay in one process group, so the command still gets Ctrl-C and can prompt on the terminal.
 
 mod protocol;
+mod stops;
 mod supervise;
 mod tree;
 

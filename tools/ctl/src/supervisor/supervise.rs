@@ -1,7 +1,8 @@
 //! The supervisor process.
 
 use super::protocol::{self, Ending, Order, boot_time};
-use super::tree::Descendants;
+use super::stops::{Stop, Stops};
+use super::tree::{Descendants, has_left_group};
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, wait,
@@ -21,7 +22,7 @@ use std::time::Duration;
 /// The first argument of a supervisor. The command follows it.
 pub(super) const ARGUMENT: &str = "__supervise";
 
-/// The time from SIGTERM to SIGKILL once the lock is gone, and the time that the children of a killed command get to follow it.
+/// The time from SIGTERM to SIGKILL once the lock is gone, and the time that the children of an interrupted command get to follow it.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The longest wait. Timers stand still while the machine is suspended, so the clock must be read again.
@@ -56,9 +57,12 @@ fn supervise(socket: &UnixStream) -> io::Result<Ending> {
         _ => return Ok(Ending::Stopped),
     };
 
-    let was_interrupted = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(SIGINT, Arc::clone(&was_interrupted))?;
-    let mut signals = Signals::new([SIGCHLD, SIGTERM])?;
+    // Unlike the events below, a flag is already set when the command has died of the same signal.
+    let received = [SIGINT, SIGTERM].map(|signal| (signal, Arc::new(AtomicBool::new(false))));
+    for (signal, flag) in &received {
+        signal_hook::flag::register(*signal, Arc::clone(flag))?;
+    }
+    let mut signals = Signals::new([SIGCHLD, SIGINT, SIGTERM])?;
     // Without a subreaper, as in some sandboxes, only the orphans among the descendants escape.
     let _ = set_child_subreaper(Some(getpid()));
     let mut supervision = Supervision {
@@ -68,6 +72,8 @@ fn supervise(socket: &UnixStream) -> io::Result<Ending> {
         kill_at,
         is_stopping: false,
         awaits_children: false,
+        stops: Stops::default(),
+        signalled: BTreeSet::new(),
         terminate_children_at: None,
     };
     // The terminal must neither end nor pause this process. The handlers come only now, so that the command inherits `nohup`.
@@ -87,16 +93,19 @@ fn supervise(socket: &UnixStream) -> io::Result<Ending> {
     });
 
     loop {
-        if let Some(ending) = supervision.reap() {
+        let has_children = supervision.reap();
+        for (signal, flag) in &received {
+            if flag.swap(false, Ordering::SeqCst) {
+                supervision.note_group_signal(*signal);
+            }
+        }
+        if let Some(ending) = supervision.ending(has_children) {
             return Ok(ending);
         }
+
         let first = events.recv_timeout(supervision.enforce(boot_time()));
         for order in first.into_iter().chain(events.try_iter()).flatten() {
-            match order {
-                // Ctrl-C has reached the whole process group, and a second SIGINT could cut the command's cleanup short.
-                Order::Forward(SIGINT) if was_interrupted.swap(false, Ordering::SeqCst) => {}
-                order => supervision.obey(order, boot_time()),
-            }
+            supervision.obey(order, boot_time());
         }
     }
 }
@@ -129,6 +138,9 @@ struct Supervision {
     /// The command was cut short, so its children still do its work. Those of a command that has finished, such as a daemon that
     /// it has started, are left alone.
     awaits_children: bool,
+    stops: Stops,
+    /// The descendants that were told to stop. Each gets no second signal, and its children are left to it.
+    signalled: BTreeSet<i32>,
     terminate_children_at: Option<Duration>,
 }
 
@@ -144,9 +156,30 @@ impl Supervision {
                 self.kill_at = self.kill_at.min(now + GRACE);
                 self.stop();
             }
-            Order::Forward(SIGINT) => self.signal_all(Signal::INT),
-            Order::Forward(_) => self.signal_all(Signal::TERM),
+            Order::Forward(signal) => {
+                self.awaits_children = true;
+                self.stops.note_forwarded(signal, now);
+            }
         }
+    }
+
+    fn note_group_signal(&mut self, signal: i32) {
+        self.awaits_children = true;
+        self.stops.note_received(signal);
+        let reached = Descendants::find(&BTreeSet::new()).reached_by_group(signal);
+        self.signalled.extend(reached.ids());
+    }
+
+    /// Only the command gets the signal, so that it can let a child finish its step.
+    fn pass_on(&mut self, stop: Stop) {
+        let signal = match stop {
+            Stop::Direct(_) if self.status.is_some() => return self.signal_all(Signal::TERM),
+            Stop::Direct(signal) => signal,
+            Stop::Group(signal) if self.status.is_none() && has_left_group(self.command) => signal,
+            Stop::Group(_) => return,
+        };
+        let signal = Signal::from_named_raw(signal).unwrap_or(Signal::TERM);
+        let _ = kill_process(self.command, signal);
     }
 
     fn stop(&mut self) {
@@ -160,12 +193,15 @@ impl Supervision {
         if now >= self.terminate_at {
             self.stop();
         }
-        if self
-            .terminate_children_at
-            .take_if(|at| now >= *at)
-            .is_some()
-        {
-            self.signal_all(Signal::TERM);
+        while let Some(stop) = self.stops.next_due(now) {
+            self.pass_on(stop);
+        }
+        // Each child that ends can leave children of its own.
+        if self.terminate_children_at.is_some_and(|at| now >= at) {
+            let remaining = Descendants::find(&self.signalled);
+            remaining.signal(Signal::TERM);
+            self.signalled.extend(remaining.ids());
+            self.terminate_children_at = Some(now + GRACE);
         }
         // This repeats, because a process may have forked while the others were being found.
         if now >= self.kill_at {
@@ -178,37 +214,37 @@ impl Supervision {
     }
 
     fn signal_all(&mut self, signal: Signal) {
-        self.awaits_children |= signal != Signal::INT;
-        if !Descendants::find(&BTreeSet::new()).signal(signal) && self.status.is_none() {
+        self.awaits_children = true;
+        let all = Descendants::find(&BTreeSet::new());
+        if !all.signal(signal) && self.status.is_none() {
             let _ = kill_process(self.command, signal);
+        }
+        self.signalled.extend(all.ids());
+    }
+
+    /// Collects the processes that have exited. Returns whether any is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((id, status))) if id == self.command => {
+                    let status = ExitStatus::from_raw(status.as_raw());
+                    self.status = Some(status);
+                    self.awaits_children |= status.signal().is_some();
+                    self.terminate_children_at = Some(boot_time() + GRACE);
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
         }
     }
 
-    /// Collects the processes that have exited. Returns the ending once none is left to wait for.
-    fn reap(&mut self) -> Option<Ending> {
-        let has_children = loop {
-            match wait(WaitOptions::NOHANG) {
-                Ok(Some((id, status))) if id == self.command => {
-                    self.note_exit(ExitStatus::from_raw(status.as_raw()));
-                }
-                Ok(Some(_)) => {}
-                Ok(None) => break true,
-                Err(_) => break false,
-            }
-        };
-
+    /// `None` while there is a process to wait for.
+    fn ending(&self, has_children: bool) -> Option<Ending> {
         match self.status? {
             _ if has_children && self.awaits_children => None,
             _ if self.is_stopping => Some(Ending::Stopped),
             status => Some(Ending::exited(status)),
-        }
-    }
-
-    fn note_exit(&mut self, status: ExitStatus) {
-        self.status = Some(status);
-        if status.signal().is_some() && !self.awaits_children {
-            self.awaits_children = true;
-            self.terminate_children_at = Some(boot_time() + GRACE);
         }
     }
 }

@@ -4,17 +4,16 @@ use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::fs;
 
 /// The IDs of running processes, each after that of its parent.
 pub(super) struct Descendants(Vec<i32>);
 
 impl Descendants {
-    /// Leaves out the processes in `unrelated` with their descendants. Finds nothing without a `/proc` of this PID namespace.
-    pub(super) fn find(unrelated: &BTreeSet<i32>) -> Self {
-        let own = std::process::id().cast_signed();
-        let link = fs::read_link("/proc/self").unwrap_or_default();
-        if link.as_os_str() != own.to_string().as_str() {
+    /// Leaves out the processes in `excluded` with their descendants. Finds nothing without a `/proc` of this PID namespace.
+    pub(super) fn find(excluded: &BTreeSet<i32>) -> Self {
+        if !has_own_proc() {
             return Descendants(Vec::new());
         }
 
@@ -23,12 +22,13 @@ impl Descendants {
         for id in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
             if let Ok(stat) = Stat::from_file(format!("/proc/{id}/stat"))
                 && is_running(&stat)
-                && !unrelated.contains(&id)
+                && !excluded.contains(&id)
             {
                 children.entry(stat.ppid).or_default().push(id);
             }
         }
 
+        let own = std::process::id().cast_signed();
         let mut found = children.remove(&own).unwrap_or_default();
         let mut visited = 0;
         while let Some(&parent) = found.get(visited) {
@@ -36,6 +36,17 @@ impl Descendants {
             visited += 1;
         }
         Descendants(found)
+    }
+
+    /// Keeps those that act on this signal if it is sent to our process group. A shell's background jobs ignore SIGINT.
+    pub(super) fn reached_by_group(mut self, signal: i32) -> Self {
+        let group = process_group("self");
+        self.0.retain(|id| {
+            Stat::from_file(format!("/proc/{id}/stat")).is_ok_and(|stat| {
+                Some(stat.pgrp) == group && stat.sigignore & (1 << (signal - 1)) == 0
+            })
+        });
+        self
     }
 
     pub(super) fn ids(self) -> BTreeSet<i32> {
@@ -51,6 +62,21 @@ impl Descendants {
         }
         !self.0.is_empty()
     }
+}
+
+/// The ID is 0 for a group outside this PID namespace, which `getpgid` of `rustix` cannot represent.
+fn process_group(process: impl Display) -> Option<i32> {
+    Some(Stat::from_file(format!("/proc/{process}/stat")).ok()?.pgrp)
+}
+
+/// Whether a descendant has started a process group of its own, as `setsid` and `timeout` do.
+pub(super) fn has_left_group(id: Pid) -> bool {
+    has_own_proc() && process_group(id.as_raw_pid()) != process_group("self")
+}
+
+fn has_own_proc() -> bool {
+    let link = fs::read_link("/proc/self").unwrap_or_default();
+    link.as_os_str() == std::process::id().to_string().as_str()
 }
 
 /// A process whose first thread has exited also appears as a zombie.

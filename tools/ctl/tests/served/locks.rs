@@ -4,7 +4,9 @@ use crate::servers::{Server, TIMEOUT, command, programs, with_each};
 use reeve_testing::command::{Running, Signal};
 use reeve_testing::process::signal;
 use reeve_testing::wait_until;
+use rustix::process::{Pid, kill_process_group};
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
 /// Prints the IDs of the supervisor, the command and a child, which has left both its parent and its session, and ignores SIGTERM.
@@ -16,6 +18,14 @@ while :; do sleep 0.1; done"#;
 /// Runs until the directory `$0` is gone.
 const GATED: &str = r#"echo $$; while [ -d "$0" ]; do sleep 0.1; done"#;
 
+/// Prints its ID and then the name of each signal, until the directory `$0` is gone. Exits with the number of signals.
+const COUNTING: &str = r#"count=0
+trap 'echo TERM; count=$((count + 1))' TERM; trap 'echo INT; count=$((count + 1))' INT
+echo $$; while [ -d "$0" ]; do sleep 0.1; done; exit $count"#;
+
+/// Longer than the supervisor takes to pass on a signal, or to signal the children of a command that has ended.
+const SIGNAL_TIME: Duration = Duration::from_secs(3);
+
 fn with_one_server(test: impl Fn(&Server)) {
     if let Some(program) = programs().first() {
         test(&Server::start(program));
@@ -25,9 +35,16 @@ fn with_one_server(test: impl Fn(&Server)) {
 /// Starts `lock` with these arguments and a shell script, and returns the process IDs that the script prints.
 fn start<const N: usize>(server: &Server, line: &str, script: &[&str]) -> (Running, [u32; N]) {
     let mut lock = server.command(&Vec::from_iter(line.split(' ')));
-    let running = Running::start(lock.args(["--", "sh", "-c"]).args(script));
+    let running = Running::start(lock.args(["--", "sh", "-c"]).args(script).process_group(0));
     let ids = [(); N].map(|()| running.next_stdout_line(|_| true).parse().unwrap());
     (running, ids)
+}
+
+/// Signals `reevectl` and then its process group, as `timeout` does.
+fn signal_group(lock: &mut Running, signal: Signal) {
+    lock.process.signal(signal);
+    let group = Pid::from_raw(lock.process.pid().cast_signed()).unwrap();
+    kill_process_group(group, signal).unwrap();
 }
 
 fn is_running(id: u32) -> bool {
@@ -151,6 +168,87 @@ fn a_signal_is_passed_on_and_the_lock_is_held_until_the_children_have_ended() {
         let (mut lock, [_]) = start(server, "lock --ttl=600 name", &[script]);
         lock.process.signal(Signal::INT);
         assert_eq!(lock.finish(TIMEOUT).code, Some(7));
+    });
+}
+
+#[test]
+fn each_stop_reaches_the_command_once() {
+    with_one_server(|server| {
+        let gate = tempfile::tempdir().unwrap();
+        let path = gate.path().to_str().unwrap();
+        let stop = |name: &str, script: &[&str], signal| {
+            let (mut lock, [_]) = start(server, &format!("lock --ttl=600 {name}"), script);
+            // A shell counts two signals as one unless it has handled the first.
+            lock.process.signal(Signal::STOP);
+            signal_group(&mut lock, signal);
+            if name != "detached" {
+                lock.next_stdout_line(|_| true);
+            }
+            lock.process.signal(Signal::CONT);
+            lock
+        };
+        let detached = [r#"exec setsid sh -c "$1" "$0""#, path, COUNTING];
+        let mut locks = [
+            stop("terminated", &[COUNTING, path], Signal::TERM),
+            stop("interrupted", &[COUNTING, path], Signal::INT),
+            stop("detached", &detached, Signal::TERM),
+        ];
+        locks[2].next_stdout_line(|line| line == "TERM");
+        std::thread::sleep(SIGNAL_TIME);
+
+        // The first stop does not hide a second one.
+        locks[0].process.signal(Signal::TERM);
+        locks[0].next_stdout_line(|line| line == "TERM");
+        drop(gate);
+        let counts = locks.each_mut().map(|lock| lock.finish(TIMEOUT).code);
+        assert_eq!(counts, [Some(2), Some(1), Some(1)]);
+    });
+}
+
+#[test]
+fn a_stop_of_the_group_reaches_each_child_once() {
+    reeve_testing::tier::require!(Ci);
+    with_one_server(|server| {
+        let gate = tempfile::tempdir().unwrap();
+        let path = gate.path().to_str().unwrap();
+        // The shell dies at once, as it does in front of a program that cleans up.
+        let line = r#"setsid sh -c 'echo $$; exec sleep 300' & sh -c "$1" "$0" & wait"#;
+        let (mut lock, ids) = start::<2>(server, "lock --ttl=600 name", &[line, path, COUNTING]);
+        signal_group(&mut lock, Signal::TERM);
+
+        // The child in its own session needs a signal from the supervisor.
+        wait_until!(TIMEOUT, !ids.into_iter().all(is_running), "both run");
+        std::thread::sleep(SIGNAL_TIME);
+        assert_ne!(server.ctl("get name/ --prefix"), "");
+        drop(gate);
+        assert_eq!(lock.finish(TIMEOUT).stdout.matches("TERM").count(), 1);
+
+        // A background job ignores Ctrl-C.
+        let line = "(echo $$; exec sleep 300) & wait";
+        let (mut lock, [_]) = start(server, "lock --ttl=600 name", &[line]);
+        signal_group(&mut lock, Signal::INT);
+        lock.finish(TIMEOUT);
+    });
+}
+
+#[test]
+fn a_script_that_traps_a_stop_finishes_its_step() {
+    with_one_server(|server| {
+        let gate = tempfile::tempdir().unwrap();
+        let line = r#"trap 'echo trapped' TERM; sleep 300 & echo $!
+sh -c "$1" "$0" & wait $!; wait $!; echo "the step got $? signals""#;
+        let script = [line, gate.path().to_str().unwrap(), COUNTING];
+        let (mut lock, ids) = start::<2>(server, "lock --ttl=600 name", &script);
+        lock.process.signal(Signal::TERM);
+        lock.next_stdout_line(|line| line == "trapped");
+        std::thread::sleep(SIGNAL_TIME);
+        assert!(ids.into_iter().all(is_running));
+
+        // What the script then leaves behind is ended.
+        drop(gate);
+        let output = lock.finish(TIMEOUT);
+        assert!(output.stdout.contains("got 0 signals"), "{output:?}");
+        assert!(!ids.into_iter().any(is_running));
     });
 }
 
