@@ -7,10 +7,12 @@ use crate::failure::Failure;
 use reeve_api::etcdserverpb::{
     RangeRequest, RangeResponse, StatusRequest, StatusResponse, kv_methods, maintenance_methods,
 };
+use reeve_api::journalpb::{LineageRequest, LineageResponse, lineage_methods};
 use reeve_backup::Freshness;
 use reeve_cli::client::{Connection, is_unavailable};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
+use tonic::Code;
 
 /// Part of etcd's error for a request that only voters serve.
 const NOT_FOR_LEARNER: &str = "not supported for learner";
@@ -114,9 +116,30 @@ async fn confirm(context: &Context, client: &Client, endpoint: &str) -> Result<i
     }
 }
 
-/// A learner does not list the voters, and the client may not reach them. Its health check asks the leader for the commit index
-/// and waits until that is applied, in etcd as in Reeve.
+/// A learner does not list the voters, and the client may not reach them. But it serves one linearizable method, which needs no HTTP.
 async fn confirm_learner(
+    context: &Context,
+    client: &Client,
+    endpoint: &str,
+) -> Result<i64, Failure> {
+    let request = LineageRequest {};
+    match client.try_call(lineage_methods::GET, &request).await {
+        Ok(response) => {
+            let header = response.read::<LineageResponse>()?.header;
+            Ok(header.unwrap_or_default().revision)
+        }
+        Err(refusal)
+            if refusal.code() == Code::Unimplemented
+                || refusal.message().contains(NOT_FOR_LEARNER) =>
+        {
+            confirm_by_health_check(context, client, endpoint).await
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// For a learner of etcd or of Reeve 0.8.0. Its health check asks the leader for the commit index and waits until that is applied.
+async fn confirm_by_health_check(
     context: &Context,
     client: &Client,
     endpoint: &str,
@@ -126,7 +149,12 @@ async fn confirm_learner(
         Failure::error(format!("the learner's health check has failed: {what}"))
     };
     let http = Http::new(&context.globals, endpoint).map_err(|what| failed(&what))?;
-    let body = http.get(HEALTH).await.map_err(|what| failed(&what))?.body;
+    let unreadable = |what| {
+        failed(&format!(
+            "{what}; if it has --listen-client-http-urls, add a voter to --endpoints"
+        ))
+    };
+    let body = http.get(HEALTH).await.map_err(unreadable)?.body;
     let health: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
     if health["health"] != "true" {
         return Err(failed(health["reason"].as_str().unwrap_or("not healthy")));

@@ -84,14 +84,14 @@ fn a_backup_from_a_partitioned_member_is_written_but_fails() {
     assert!(has("allowed", "backup-"));
 }
 
-fn assert_learner_confirms_through_voter(mut cluster: Cluster, tool: &Path) {
+fn assert_learner_confirms_through_voter(mut cluster: Cluster, tool: &Path, flags: &[&str]) {
     let launch = new_member(&cluster, "learner", ports::free(), ports::free());
     crate::membership::add(
         &cluster.members[0].endpoint(),
         launch.peer_listen_port(),
         true,
     );
-    let learner = cluster.start_member(launch);
+    let learner = cluster.start_member(launch.arguments(flags));
     let endpoint = cluster.members[learner].endpoint();
     let folder = tempfile::tempdir().expect("failed to create a temp dir");
     let save = |file| {
@@ -115,7 +115,18 @@ fn assert_learner_confirms_through_voter(mut cluster: Cluster, tool: &Path) {
 fn a_learner_confirms_that_it_is_current_while_it_reaches_a_voter() {
     let _permit = scheduler::shared();
     if let Some(tool) = programs::built_program("reevectl") {
-        assert_learner_confirms_through_voter(Plan::new(1).without_proxies().start(), &tool);
+        assert_learner_confirms_through_voter(Plan::new(1).without_proxies().start(), &tool, &[]);
+    }
+}
+
+#[test]
+fn a_learner_confirms_that_it_is_current_on_a_port_without_http() {
+    let _permit = scheduler::shared();
+    if let Some(tool) = programs::built_program("reevectl") {
+        let port = ports::free();
+        let flag = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
+        let cluster = Plan::new(1).without_proxies().start();
+        assert_learner_confirms_through_voter(cluster, &tool, &[&flag]);
     }
 }
 
@@ -125,6 +136,6 @@ fn a_learner_of_etcd_confirms_that_it_is_current_too() {
     let oracle = Oracle::find("backups::etcd_learner");
     if let Some((oracle, tool)) = oracle.zip(programs::built_program("reevectl")) {
         let cluster = Plan::new(1).program(oracle.etcd()).without_proxies();
-        assert_learner_confirms_through_voter(cluster.start(), &tool);
+        assert_learner_confirms_through_voter(cluster.start(), &tool, &[]);
     }
 }
