@@ -69,6 +69,9 @@ impl Bench<'_> {
         command.args(["--endpoints", endpoints, "--server-pid", &pids.join(",")]);
         // A server that misses the rate still has figures.
         command.args(workload.contains("--rate").then_some("--min-rate=0"));
+        // Each benchmark judges the errors itself. `bystander` has no thresholds.
+        let has_thresholds = !workload.starts_with("bystander");
+        command.args(has_thresholds.then(|| format!("--max-errors={}", u64::MAX)));
         command.args(server.setup.tls.then_some("--insecure-skip-tls-verify"));
         Ok(Load {
             job: Job::start(

@@ -25,7 +25,7 @@ pub(crate) struct Thresholds {
     /// Fail if fewer requests per second succeed [default: 98 % of --rate]
     #[arg(long)]
     min_rate: Option<u32>,
-    /// Fail if there are more errors, including requests without a response; a comparison accepts only 0
+    /// Fail if there are more errors, including requests without a response; a comparison accepts only 0 [default: no request may fail]
     #[arg(long)]
     max_errors: Option<u64>,
 }
@@ -90,7 +90,8 @@ impl Thresholds {
             .operations
             .iter()
             .map(|one| (one.name.as_str(), one.latency_us.p99));
-        let unanswered = run.counters.get(UNANSWERED);
+        // A request that is still queued at the end has not failed. It lowers the rate, which has its own default.
+        let unanswered = self.max_errors.and(run.counters.get(UNANSWERED));
         let errors = run.errors.values().chain(unanswered).sum();
         let mut breaches = self.check_figures(p99s, run.request_rate(), run.target_rate, errors);
         let hidden = self.max_p99.and_then(|limit| hidden_wait(run, limit));
@@ -148,7 +149,8 @@ impl Thresholds {
             _ => {}
         }
 
-        if let Some(limit) = self.max_errors.filter(|limit| errors > *limit) {
+        let limit = self.max_errors.unwrap_or(0);
+        if errors > limit {
             breaches.push(format!(
                 "the error count is {errors}, above --max-errors {limit}"
             ));

@@ -135,16 +135,28 @@ fn the_mix_files_that_the_manual_names_exist_and_run_without_a_warning() {
 
 #[test]
 fn errors_are_counted_against_their_threshold() {
-    for (limit, code) in [(1, 0), (0, 5)] {
-        let server = Fake::start(Fault::RefusesFirstPut);
-        run(
-            &format!(
-                "put --total=5 --max-errors={limit} --endpoints={}",
-                server.endpoint()
-            ),
-            "",
-            code,
+    for (fault, flags, code) in [
+        (Fault::None, "--total=5", 0),
+        (Fault::RefusesFirstPut, "--total=5", 5),
+        (Fault::RefusesFirstPut, "--total=5 --max-errors=0", 5),
+        (Fault::RefusesFirstPut, "--total=5 --max-errors=1", 0),
+    ] {
+        let server = Fake::start(fault);
+        let line = format!("put {flags} --endpoints={}", server.endpoint());
+        let (_, text) = run(&line, "", code);
+        assert_eq!(text.contains("above --max-errors 0"), code == 5, "{text}");
+    }
+}
+
+#[test]
+fn a_backlog_at_the_end_is_an_error_only_for_an_explicit_threshold() {
+    for (flag, code) in [("", 0), (" --max-errors=0", 5)] {
+        let server = Fake::start(Fault::Slow);
+        let line = format!(
+            "put --rate=4000 --min-rate=0 --warm-up=0s --duration=1s --endpoints={}{flag}",
+            server.endpoint()
         );
+        run(&line, "", code);
     }
 }
 
