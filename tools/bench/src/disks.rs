@@ -2,14 +2,14 @@
 //!
 //! A process's own count in `/proc/PID/io` includes each whole folio that it dirties, which can be 40 times too much. A device's count is
 //! exact, but includes its other users. So there is a figure only if we can see that no other process was writing, which takes root
-//! outside a container. There is none for a file system without a device of its own, such as tmpfs, overlayfs, btrfs or NFS.
+//! outside a container, and that ext4 was not initializing a new volume. There is none for a file system without a device of its own, such as tmpfs, overlayfs, btrfs or NFS.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use nix::sys::stat::makedev;
-use procfs_core::process::{Io, Stat, StatFlags};
+use procfs_core::process::{Io, Stat, StatFlags, Status};
 use procfs_core::{DiskStats, FromRead as _};
 
 use crate::process::numbered_entries;
@@ -20,11 +20,23 @@ const SECTOR_BYTES: u64 = 512;
 /// Other processes may account for at most this share of a figure.
 const MAX_FOREIGN_SHARE: f64 = 0.05;
 
+/// The kernel thread that zeroes the inode tables of new ext4 volumes. No process counts those writes.
+const LAZY_INIT_THREAD: &str = "ext4lazyinit";
+
+/// The counters of the writers other than the servers.
+#[derive(Clone, Copy, Default)]
+struct Others {
+    /// What their processes have dirtied, on any device.
+    bytes: u64,
+    /// How often [`LAZY_INIT_THREAD`] has slept, if it exists. It writes in bursts.
+    lazy_init_sleeps: Option<u64>,
+}
+
 /// The counters at one moment.
 pub(crate) struct DiskSample {
     devices: BTreeSet<u64>,
     written_bytes: u64,
-    foreign_bytes: Option<u64>,
+    others: Option<Others>,
 }
 
 impl DiskSample {
@@ -51,17 +63,19 @@ impl DiskSample {
         Some(Self {
             devices,
             written_bytes,
-            foreign_bytes: foreign_bytes(servers),
+            others: other_writers(servers),
         })
     }
 
     /// The bytes that the servers' devices have written since `before`, if the servers account for them.
     pub(crate) fn written_since(&self, before: &Self) -> Option<u64> {
         let written = self.written_bytes.checked_sub(before.written_bytes)?;
+        let (others, earlier) = (self.others?, before.others?);
         // The count of a process that exits moves to its parent. The sum falls only if that parent ignores its children.
-        let foreign = self.foreign_bytes?.checked_sub(before.foreign_bytes?)?;
+        let foreign = others.bytes.checked_sub(earlier.bytes)?;
 
-        let is_exclusive = foreign as f64 <= written as f64 * MAX_FOREIGN_SHARE;
+        let is_exclusive = foreign as f64 <= written as f64 * MAX_FOREIGN_SHARE
+            && others.lazy_init_sleeps == earlier.lazy_init_sleeps;
         (is_exclusive && self.devices == before.devices).then_some(written)
     }
 }
@@ -78,14 +92,13 @@ fn data_devices(pid: u32) -> Option<BTreeSet<u64>> {
     Some(BTreeSet::from_iter(devices)).filter(|devices| !devices.is_empty())
 }
 
-/// What all processes except the `servers` have dirtied, on any device. `None` unless we are root on the host. A process that
-/// even root may not inspect goes unnoticed.
-fn foreign_bytes(servers: &[(u32, String)]) -> Option<u64> {
+/// `None` unless we are root on the host. A process that even root may not inspect goes unnoticed.
+fn other_writers(servers: &[(u32, String)]) -> Option<Others> {
     if fs::metadata("/proc/self").ok()?.uid() != 0 {
         return None;
     }
 
-    let mut sum = 0;
+    let mut others = Others::default();
     // Only the host's PID namespace has kernel threads.
     let mut sees_host = false;
 
@@ -93,16 +106,20 @@ fn foreign_bytes(servers: &[(u32, String)]) -> Option<u64> {
         let Ok(stat) = Stat::from_file(format!("/proc/{pid}/stat")) else {
             continue;
         };
-        // A kernel thread, such as a file system's journal, writes on behalf of others.
         let is_kernel = stat.flags & StatFlags::PF_KTHREAD.bits() != 0;
         sees_host |= is_kernel;
+        if is_kernel && stat.comm == LAZY_INIT_THREAD {
+            let status = Status::from_file(format!("/proc/{pid}/status")).ok()?;
+            others.lazy_init_sleeps = status.voluntary_ctxt_switches;
+        }
+        // Other kernel threads, such as a file system's journal, write on behalf of processes.
         if is_kernel || servers.iter().any(|(server, _)| *server == pid) {
             continue;
         }
 
-        sum += Io::from_file(format!("/proc/{pid}/io")).map_or(0, |io| io.write_bytes);
+        others.bytes += Io::from_file(format!("/proc/{pid}/io")).map_or(0, |io| io.write_bytes);
     }
-    sees_host.then_some(sum)
+    sees_host.then_some(others)
 }
 
 #[cfg(test)]
@@ -153,10 +170,13 @@ mod tests {
 
     #[test]
     fn there_is_no_figure_if_other_processes_were_writing() {
-        let sample = |written_bytes, foreign_bytes| DiskSample {
+        let sample = |written_bytes, bytes| DiskSample {
             devices: [1].into(),
             written_bytes,
-            foreign_bytes: Some(foreign_bytes),
+            others: Some(Others {
+                bytes,
+                lazy_init_sleeps: None,
+            }),
         };
         let before = sample(7_000, 300);
 
@@ -166,9 +186,30 @@ mod tests {
         assert_eq!(sample(8_000, 0).written_since(&before), None);
 
         let in_container = DiskSample {
-            foreign_bytes: None,
+            others: None,
             ..sample(8_000, 300)
         };
         assert_eq!(in_container.written_since(&before), None);
+    }
+
+    #[test]
+    fn there_is_no_figure_if_ext4_was_initializing_a_volume() {
+        let sample = |written_bytes, lazy_init_sleeps| DiskSample {
+            devices: [1].into(),
+            written_bytes,
+            others: Some(Others {
+                bytes: 0,
+                lazy_init_sleeps,
+            }),
+        };
+
+        for (before, after, figure) in [
+            (Some(3), Some(3), Some(1_000)),
+            (Some(3), Some(4), None),
+            (Some(3), None, None),
+        ] {
+            let written = sample(1_000, after).written_since(&sample(0, before));
+            assert_eq!(written, figure, "{before:?}, {after:?}");
+        }
     }
 }
