@@ -143,7 +143,7 @@ fn a_mistake_in_a_busy_prefix_can_be_singled_out() {
     let lines = lines_of(ctl(&server, "history app/"));
     let line = lines
         .iter()
-        .find(|line| line["revisions"] == mistake.to_string());
+        .find(|line| line["revisions"].as_str() == Some(&mistake.to_string()));
     assert!(line.is_some_and(|line| line["deleted"] == 128), "{lines:?}");
 
     let open = format!("history app/ --revisions={}-{}", mistake + 1, mistake + 3);
