@@ -103,9 +103,7 @@ fn member_replace_keeps_a_standby_a_learner_and_needs_a_place() {
 
 #[test]
 fn the_advice_for_a_dead_voter_works() {
-    if !reeve_testing::tier::includes(reeve_testing::tier::Tier::Ci) {
-        return;
-    }
+    reeve_testing::tier::require!(Ci);
     for program in programs().iter().filter(|program| program.name != "etcd") {
         let peers = ["m1", "m2", "m3"].map(|name| (name, free_url()));
         let cluster = (peers.each_ref().map(|(name, url)| format!("{name}={url}"))).join(",");
@@ -121,7 +119,7 @@ fn the_advice_for_a_dead_voter_works() {
 
         // The advice needs a leader, and the dead member may have been it.
         let advice = || first.run(&["doctor"]).stdout;
-        let is_advised = || advice().contains("`reevectl member remove` first");
+        let is_advised = || advice().contains("run `reevectl member remove`");
         reeve_testing::wait_until!(TIMEOUT, is_advised(), "{}", advice());
         let urls = format!("--peer-urls={}", free_url());
         let mut replace =

@@ -353,7 +353,7 @@ fn a_broken_link_is_named_and_no_advice_needs_a_lost_quorum() {
 
     // A member that is down is no broken link.
     cluster.kill(2);
-    let found = await_finding(&cluster, "`reevectl member remove` first");
+    let found = await_finding(&cluster, "run `reevectl member remove`");
     assert!(!found.contains("the link"), "{found}");
     cluster.kill(1);
     let found = await_finding(&cluster, "writes need a quorum of 2");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::slow_disk::SlowDisk;
-use reeve_testing::tier::{self, Tier};
+use reeve_testing::tier;
 use reeve_testing::{report_figures, run, scheduler};
 use tokio::task::JoinSet;
 
@@ -91,9 +91,7 @@ async fn compact(client: &Client) {
 
 #[test]
 fn saturation_causes_no_election() {
-    if !tier::includes(Tier::Release) {
-        return;
-    }
+    tier::require!(Release);
     let _permit = scheduler::exclusive();
     let mut cluster = Plan::new(3).without_proxies().start();
     assert_no_election("saturation", &mut cluster, async |clients| {
@@ -107,9 +105,7 @@ fn saturation_causes_no_election() {
 /// leader must hand over then if another voter is ahead.
 #[test]
 fn leadership_settles_under_fsyncs_of_one_second_on_all_members() {
-    if !tier::includes(Tier::Release) {
-        return;
-    }
+    tier::require!(Release);
     let _permit = scheduler::exclusive();
     let Some(volume) = Volume::mount("slow fsyncs") else {
         return;
@@ -137,9 +133,7 @@ fn leadership_settles_under_fsyncs_of_one_second_on_all_members() {
 
 #[test]
 fn deletes_of_millions_of_keys_at_an_80_ms_round_trip_cause_no_election() {
-    if !tier::includes(Tier::Release) {
-        return;
-    }
+    tier::require!(Release);
     let _permit = scheduler::exclusive();
     let mut cluster = Plan::new(3).latency_ms(40).start();
     assert_no_election("large deletes", &mut cluster, async |clients| {

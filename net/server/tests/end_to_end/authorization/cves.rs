@@ -204,7 +204,7 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
             let text = Regex::new(&regex::escape(text)).expect("invalid regex");
             data.values().any(|bytes| text.is_match(bytes))
         };
-        assert!(!is_on_disk(wrong_password) && !is_on_disk("secret"));
+        assert!(!is_on_disk(wrong_password) && !is_on_disk(PASSWORD));
         assert!(is_on_disk("$2a$"));
     });
 }

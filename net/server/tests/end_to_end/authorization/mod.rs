@@ -12,7 +12,7 @@ use reeve_testing::server::{Launch, Server};
 use tonic::Status;
 
 /// The password of every test user.
-const PASSWORD: &str = "secret";
+const PASSWORD: &str = "open-sesame";
 
 /// Formats an error's code and message.
 fn describe(status: &Status) -> String {

@@ -10,7 +10,7 @@ use reeve_testing::command::Running;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::fetched;
 use reeve_testing::server::Server;
-use reeve_testing::tier::{self, Tier};
+use reeve_testing::tier;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -172,9 +172,7 @@ fn assert_tokens_are_renewed(site: &mut Site) {
 }
 
 fn run(path: &str, product: fn(PathBuf) -> Product, can_confirm_history: bool) {
-    if !tier::includes(Tier::Release) {
-        return;
-    }
+    tier::require!(Release);
     let Some((etcdctl, etcd)) = find_etcdctl().zip(fetched(path)) else {
         return;
     };
