@@ -293,6 +293,7 @@ fn an_ignored_name_is_refused_if_it_selects_the_directory_with_data() {
     std::fs::create_dir_all(format!("{name}.etcd/member")).expect("mkdir failed");
     let error = refusal("name: a", &flag).unwrap_or_default();
     assert!(error.contains("m1.etcd holds a member's data"), "{error}");
+    assert!(error.contains("--renew-anon-volumes"), "{error}");
     assert_eq!(refusal("data-dir: elsewhere", &flag), None);
 }
 
