@@ -83,10 +83,13 @@ pub enum Refusal {
     Origin(String),
     /// The request has this host name.
     #[error(
-        "This server refuses the Host {0:?}, to protect browser users from DNS rebinding. Use TLS or an IP address, or add the \
-         name to --host-whitelist."
+        "This server refuses browsers that use the name {0:?}, to prevent DNS rebinding. Use TLS or an IP address, or add the \
+         name to --browser-hosts."
     )]
     Host(String),
+    /// The request has this host name, and need not be from a browser.
+    #[error("This server refuses the Host {0:?}, because --host-whitelist does not list it.")]
+    Whitelist(String),
 }
 
 impl Refusal {
@@ -95,16 +98,18 @@ impl Refusal {
     pub fn status(&self) -> u16 {
         match self {
             Refusal::Origin(_) => 403,
-            Refusal::Host(_) => 421,
+            Refusal::Host(_) | Refusal::Whitelist(_) => 421,
         }
     }
 }
 
-/// The origins and host names that a listener accepts besides its own. In both lists, `*` allows all.
+/// The origins and host names that a listener accepts besides its own. In each list, `*` allows all.
 #[derive(Clone, Debug, Default)]
 pub struct BrowserAccess {
     /// `--cors`.
     origins: BTreeSet<String>,
+    /// `--browser-hosts`.
+    browser_hosts: BTreeSet<String>,
     /// `--host-whitelist`.
     whitelist: BTreeSet<String>,
     own_names: BTreeSet<String>,
@@ -114,7 +119,7 @@ impl BrowserAccess {
     /// `advertised` are the host names that the server announces, with or without a port.
     pub fn new<'a>(
         origins: impl IntoIterator<Item = &'a String>,
-        whitelist: impl IntoIterator<Item = &'a String>,
+        browser_hosts: impl IntoIterator<Item = &'a String>,
         advertised: impl IntoIterator<Item = &'a str>,
     ) -> Self {
         let node = host_name(&rustix::system::uname().nodename().to_string_lossy());
@@ -128,9 +133,18 @@ impl BrowserAccess {
                 .into_iter()
                 .map(|origin| with_port(origin))
                 .collect(),
-            whitelist: whitelist.into_iter().map(|host| host_name(host)).collect(),
+            browser_hosts: host_names(browser_hosts),
+            whitelist: BTreeSet::new(),
             own_names,
         }
+    }
+
+    /// Adds `--host-whitelist`. Browsers may use its names too.
+    #[must_use]
+    pub fn with_whitelist(mut self, whitelist: &BTreeSet<String>) -> Self {
+        self.whitelist = host_names(whitelist);
+        self.browser_hosts.extend(host_names(whitelist));
+        self
     }
 
     /// Checks that a request is not from a page of another origin, unless `--cors` allows that origin.
@@ -156,34 +170,54 @@ impl BrowserAccess {
         caller.origin.filter(is_listed)
     }
 
-    /// Whether `--host-whitelist` is set.
-    #[must_use]
-    pub fn has_whitelist(&self) -> bool {
-        !self.whitelist.is_empty()
+    /// Checks the `Host` of any client's plaintext request, if `--host-whitelist` is set.
+    ///
+    /// # Errors
+    /// [`Refusal::Whitelist`].
+    pub fn check_whitelist(&self, caller: &Caller<'_>) -> Result<(), Refusal> {
+        if self.whitelist.is_empty() {
+            return Ok(());
+        }
+
+        let name = host_name(caller.host);
+        if self.is_known(&name, &self.whitelist) {
+            Ok(())
+        } else {
+            Err(Refusal::Whitelist(name))
+        }
     }
 
-    /// Checks that a plaintext request cannot be the result of DNS rebinding.
+    /// Checks that a browser's plaintext request cannot be the result of DNS rebinding.
     ///
     /// # Errors
     /// [`Refusal::Host`].
     pub fn check_host(&self, caller: &Caller<'_>) -> Result<(), Refusal> {
-        let host = host_name(caller.host);
         // The browser has verified the certificate of a proxy in front of this listener.
         let is_behind_tls = caller
             .origin
             .is_some_and(|origin| origin.starts_with("https://"))
             && caller.site == Some("same-origin");
+        if is_behind_tls {
+            return Ok(());
+        }
+        self.check_name(caller.host)
+    }
 
-        let is_known = host.parse::<IpAddr>().is_ok()
-            || host.rsplit('.').next() == Some("localhost")
-            || self.own_names.contains(&host)
-            || self.whitelist.contains(&host)
-            || self.whitelist.contains("*");
-        if is_known || (is_behind_tls && !self.has_whitelist()) {
+    fn check_name(&self, host: &str) -> Result<(), Refusal> {
+        let name = host_name(host);
+        if self.is_known(&name, &self.browser_hosts) {
             Ok(())
         } else {
-            Err(Refusal::Host(host))
+            Err(Refusal::Host(name))
         }
+    }
+
+    fn is_known(&self, name: &str, listed: &BTreeSet<String>) -> bool {
+        name.parse::<IpAddr>().is_ok()
+            || name.rsplit('.').next() == Some("localhost")
+            || self.own_names.contains(name)
+            || listed.contains(name)
+            || listed.contains("*")
     }
 }
 
@@ -195,6 +229,10 @@ fn with_port(origin: &str) -> String {
         Some(("https", host)) if split_port(host).1.is_none() => origin + ":443",
         _ => origin,
     }
+}
+
+fn host_names<'a>(hosts: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
+    hosts.into_iter().map(|host| host_name(host)).collect()
 }
 
 /// The name or address of a `Host` header, in lowercase and without port, brackets and final dot.

@@ -158,9 +158,9 @@ pub(crate) struct GrpcProxy {
     /// Comma-separated other origins whose web pages may send requests; * allows all
     #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item)]
     pub(crate) cors: Vec<String>,
-    /// Comma-separated host names by which browsers may reach a plaintext listener, besides the proxy's own; * allows all
-    #[arg(long, value_delimiter = ',', value_parser = reeve_cli::list_item)]
-    pub(crate) host_whitelist: Vec<String>,
+    /// Comma-separated additional host names by which browsers may reach a plaintext port; * allows all
+    #[arg(long, alias = "host-whitelist", value_delimiter = ',', value_parser = reeve_cli::list_item)]
+    pub(crate) browser_hosts: Vec<String>,
     /// Validity of a generated certificate, in years
     #[arg(long, default_value_t = 1)]
     pub(crate) self_signed_cert_validity: u32,

@@ -85,6 +85,7 @@ const GUARDED: &[(&str, [&str; 2])] = &[
     ("allowedhostname", ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
     ("peersecretfile", ["peer-secret-file"; 2]),
     ("hostwhitelist", ["host-whitelist"; 2]),
+    ("browserhosts", ["browser-hosts"; 2]),
     ("cors", ["cors"; 2]),
     ("ciphersuites", ["cipher-suites"; 2]),
     ("tlsminversion", ["tls-min-version"; 2]),

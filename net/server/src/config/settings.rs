@@ -244,8 +244,11 @@ group! {
         /// Comma-separated other origins whose web pages may send requests (CORS); * allows all.
         "cors" = "" => cors: BTreeSet<String>, value::origins;
 
-        /// Comma-separated host names that plain HTTP accepts besides IP addresses and the member's own names; * allows all. If
-        /// unset, only browsers are checked.
+        /// Comma-separated additional host names by which browsers may reach a plaintext port; * allows all.
+        "browser-hosts" = "" => browser_hosts: Vec<String>;
+
+        /// Comma-separated host names that all plaintext HTTP clients must use, besides IP addresses and the member's own names; *
+        /// allows all.
         "host-whitelist" = "" => host_whitelist: BTreeSet<String>;
 
         /// Path to a secret that all members share. The peer port refuses callers that lack it.

@@ -144,8 +144,12 @@ fn serves_less_http(wanted: &Config, used: &Config) -> bool {
         &wanted.security.host_whitelist,
         &used.security.host_whitelist,
     ) || (wanted.restricts_hosts() && !used.restricts_hosts());
+    let [wanted_names, used_names] =
+        [wanted, used].map(|config| BTreeSet::from_iter(config.security.browser_hosts.clone()));
+
     (used.api.enable_grpc_gateway && !wanted.api.enable_grpc_gateway)
         || omits_one_of(&wanted.security.cors, &used.security.cors)
+        || omits_one_of(&wanted_names, &used_names)
         || (checks_hosts && has_fewer_hosts)
 }
 

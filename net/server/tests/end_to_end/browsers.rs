@@ -13,6 +13,11 @@ const REBOUND: &str = "Host: page.example:1|Origin: http://page.example:1";
 const REBOUND_GET: &str = "Host: page.example:1|User-Agent: Mozilla/5.0";
 const WEBSOCKET: &str = "Connection: Upgrade|Upgrade: websocket|Sec-WebSocket-Version: 13|Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
 
+/// The headers of a page that calls its own origin.
+fn page_at(name: &str) -> String {
+    format!("Host: {name}:1|Origin: http://{name}:1")
+}
+
 /// `request` is a method and a path, and `headers` are separated by bars.
 #[track_caller]
 fn assert_status(endpoint: &str, request: &str, headers: &str, status: u16) -> String {
@@ -57,7 +62,7 @@ fn a_member_refuses_foreign_pages_and_serves_other_clients() {
         "GET /v2/keys/",
     ] {
         assert!(assert_status(&client, request, FOREIGN, 403).contains("--cors"));
-        assert!(assert_status(&client, request, REBOUND, 421).contains("--host-whitelist"));
+        assert!(assert_status(&client, request, REBOUND, 421).contains("--browser-hosts"));
     }
     assert_status(
         &client,
@@ -123,6 +128,42 @@ fn flags_and_authentication_allow_more() {
         FOREIGN,
         403,
     );
+}
+
+#[test]
+fn a_name_for_browsers_restricts_no_other_client() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_name_for_browsers_restricts_no_other_client") {
+        return;
+    }
+    let launch = Launch::under_test().argument("--browser-hosts=page.example");
+    let server = launch.start();
+    let client = server.endpoint();
+
+    assert_status(&client, "POST /v3/kv/put", REBOUND, 200);
+    for request in ["POST /v3/kv/put", "GET /metrics", "GET /health"] {
+        assert_status(&client, request, "Host: other.example", 200);
+    }
+    assert_status(&client, "POST /v3/kv/put", &page_at("other.example"), 421);
+}
+
+#[test]
+fn a_whitelist_applies_to_every_client_name_and_path() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_whitelist_applies_to_every_client_name_and_path") {
+        return;
+    }
+    let flags = ["--host-whitelist=a.example", "--browser-hosts=b.example"];
+    let server = Launch::under_test().arguments(&flags).start();
+    let client = server.endpoint();
+
+    for request in ["POST /v3/kv/put", "GET /metrics", "GET /health"] {
+        assert_status(&client, request, "Host: a.example", 200);
+        for name in ["b.example", "unlisted", "db.team.svc"] {
+            let text = assert_status(&client, request, &format!("Host: {name}"), 421);
+            assert!(text.contains("--host-whitelist"), "{text}");
+        }
+    }
 }
 
 #[test]

@@ -85,12 +85,12 @@ test('a page whose name resolves to the member neither reads nor deletes a key',
   const rebound = byName(member.url, 'site.test');
   assert.deepEqual(await use(await visit(t, `${rebound}/health`), rebound), []);
   assert.equal(await member.text('secret'), 'kept');
-  assert.match(await (await visit(t, `${rebound}/console/`)).textContent('body'), /--host-whitelist/);
+  assert.match(await (await visit(t, `${rebound}/console/`)).textContent('body'), /--browser-hosts/);
 });
 
-test('--cors and --host-whitelist allow such pages', async (t) => {
+test('--cors and --browser-hosts allow such pages', async (t) => {
   const site = `http://site.test:${await startSite(t)}`;
-  const member = await startStore(`--cors=${site}`, '--host-whitelist=db.test');
+  const member = await startStore(`--cors=${site}`, '--browser-hosts=db.test');
   assert.deepEqual(await use(await visit(t, site), member.url), ['v3', 'v2', 'socket']);
   assert.equal(await member.text('secret'), undefined);
 

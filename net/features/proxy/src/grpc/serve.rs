@@ -71,7 +71,7 @@ impl Server {
             .keep_alive_interval((!interval.is_zero()).then_some(interval.max(MIN_KEEPALIVE)))
             .keep_alive_timeout(options.grpc_keepalive_timeout.0.max(MIN_KEEPALIVE));
         let advertised = options.advertise_client_url.rsplit("://").next();
-        let browsers = BrowserAccess::new(&options.cors, &options.host_whitelist, advertised);
+        let browsers = BrowserAccess::new(&options.cors, &options.browser_hosts, advertised);
         Server {
             builder: Arc::new(builder),
             browsers: Arc::new(browsers),

@@ -11,19 +11,20 @@ impl Endpoints {
     /// Checks the `Origin` and the `Host` of a request.
     pub(super) fn admit(&self, request: &Request, is_encrypted: bool) -> Result<(), Refusal> {
         let (access, caller) = (&self.options.access, request.caller());
+        // As in etcd, a whitelist applies to every plaintext client of a client port.
+        if !is_encrypted && !self.options.only_observes {
+            access.check_whitelist(&caller)?;
+        }
+
         // DNS rebinding fails at the verification of the certificate.
-        if !is_encrypted && self.checks_host(request) {
+        if !is_encrypted && self.needs_known_name(request) {
             access.check_host(&caller)?;
         }
         access.check_origin(&caller, is_encrypted)
     }
 
-    fn checks_host(&self, request: &Request) -> bool {
-        // As in etcd, a whitelist applies to every client of a client port.
-        if self.options.access.has_whitelist() && !self.options.only_observes {
-            return true;
-        }
-
+    /// Whether a page could gain anything from this request by DNS rebinding.
+    fn needs_known_name(&self, request: &Request) -> bool {
         let (caller, path) = (request.caller(), request.path.as_str());
         // Some monitoring services pose as browsers.
         let is_health_check =

@@ -105,7 +105,7 @@ pub(crate) struct HttpOptions {
     pub(crate) only_observes: bool,
     /// Whether `/debug/pprof` is enabled.
     pub(crate) profiles: bool,
-    /// The CORS origins and the host whitelist.
+    /// The allowed origins and host names.
     pub(crate) access: BrowserAccess,
 }
 
@@ -116,16 +116,14 @@ impl HttpOptions {
         let advertised = config.cluster.advertise_client_urls.iter();
         let advertised = advertised.chain(&config.cluster.initial_advertise_peer_urls);
         let names = advertised.map(|url| url.host.as_str());
+        let security = &config.security;
         HttpOptions {
             gateway: config.api.enable_grpc_gateway,
             only_observes: false,
             // As in etcd, debug logging also enables profiles.
             profiles: config.monitoring.enable_pprof || config.logging.log_level == Level::Debug,
-            access: BrowserAccess::new(
-                &config.security.cors,
-                &config.security.host_whitelist,
-                names,
-            ),
+            access: BrowserAccess::new(&security.cors, &security.browser_hosts, names)
+                .with_whitelist(&security.host_whitelist),
         }
     }
 }
