@@ -7,6 +7,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+/// Domains in which no public name can be registered: those of Kubernetes Services, and the one reserved for private networks.
+const PRIVATE_DOMAINS: [&str; 3] = [".svc", ".cluster.local", ".internal"];
+
 /// The headers that show where a request comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
@@ -29,7 +32,10 @@ impl<'a> Caller<'a> {
         let has_browser_headers = header("user-agent")
             .is_some_and(|agent| agent.starts_with("Mozilla/"))
             || (header("accept-language").is_some() && mode.is_none());
-        let is_browser = origin.is_some()
+        // WebSocket libraries send `Origin` too. A page can neither set this header nor remove `User-Agent` from a handshake.
+        let is_websocket_library =
+            header("sec-websocket-key").is_some() && header("user-agent").is_none();
+        let is_browser = (origin.is_some() && !is_websocket_library)
             || site.is_some()
             || (matches!(method, "GET" | "HEAD") && has_browser_headers);
 
@@ -205,7 +211,7 @@ impl BrowserAccess {
 
     fn check_name(&self, host: &str) -> Result<(), Refusal> {
         let name = host_name(host);
-        if self.is_known(&name, &self.browser_hosts) {
+        if is_private(&name) || self.is_known(&name, &self.browser_hosts) {
             Ok(())
         } else {
             Err(Refusal::Host(name))
@@ -219,6 +225,12 @@ impl BrowserAccess {
             || listed.contains(name)
             || listed.contains("*")
     }
+}
+
+/// Whether only the local network's DNS can resolve a name, so that the owner of a web page cannot rebind it.
+fn is_private(name: &str) -> bool {
+    let is_single_label = !name.is_empty() && !name.contains('.');
+    is_single_label || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
 }
 
 /// An origin in lowercase and with its port. Browsers omit a default port, which `--cors` requires.
@@ -298,6 +310,9 @@ mod tests {
             ("GET", "user-agent=Mozilla/5.0", true),
             ("GET", "user-agent=curl/8 accept-language=*", true),
             ("POST", "origin=null", true),
+            ("GET", "origin=http://a sec-websocket-key=k", false),
+            ("GET", "origin=http://a sec-websocket-key=k user-agent=any", true),
+            ("GET", "origin=http://a sec-websocket-key=k accept-language=en", true),
         ];
         for (method, headers, is_browser) in cases {
             assert_eq!(
@@ -321,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_and_known_names_are_accepted_hosts() {
+    fn only_addresses_and_known_or_private_names_are_accepted_hosts() {
         let listed = ["listed.example".to_owned()];
         let access = BrowserAccess::new([], &listed, ["advertised.example:2379"]);
         let accepts = |host: &str| {
@@ -335,9 +350,17 @@ mod tests {
         for host in known.split(' ').chain(node.nodename().to_str()) {
             assert!(accepts(host), "{host}");
         }
+        for host in "db DB.:1 db.team.svc db.team.svc.cluster.local.:1 db.corp.internal".split(' ')
+        {
+            assert!(accepts(host), "{host}");
+        }
         for host in [
             "",
-            "other",
+            "other.example",
+            "db.svc.example",
+            "db.internal.example",
+            "db.notinternal",
+            "mycluster.local",
             "listed.example.org",
             "localhost.example",
             "10.0.0.1.example",

@@ -74,7 +74,7 @@ fn a_member_refuses_foreign_pages_and_serves_other_clients() {
     assert_status(&client, "GET /v2/keys/", REBOUND_GET, 421);
     assert_status(&client, "GET /console/", REBOUND_GET, 421);
     assert_status(&metrics, "GET /metrics", FOREIGN, 403);
-    assert_status(&metrics, "GET /metrics", REBOUND_GET, 421);
+    assert_status(&client, "GET /debug/vars", REBOUND_GET, 421);
     assert_status(&peer, "POST /members/promote/1", FOREIGN, 401);
     assert_status(&peer, "GET /members", REBOUND_GET, 401);
     let stored = assert_status(&client, "POST /v3/kv/range", "", 200);
@@ -96,8 +96,55 @@ fn a_member_refuses_foreign_pages_and_serves_other_clients() {
         200,
     );
     assert_status(&client, "GET /health", REBOUND_GET, 200);
-    assert_status(&metrics, "GET /metrics", "Host: any.example", 200);
+    assert_status(&client, "GET /metrics", REBOUND_GET, 200);
+    assert_status(&metrics, "GET /metrics", REBOUND_GET, 200);
     assert_status(&peer, "GET /members", "Host: any.example", 200);
+}
+
+#[test]
+fn private_names_and_websocket_libraries_pass_the_check_of_host() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("private_names_and_websocket_libraries_pass_the_check_of_host") {
+        return;
+    }
+    let server = Launch::under_test().argument("--enable-v2").start();
+    let client = server.endpoint();
+    let handshake = format!("{WEBSOCKET}|User-Agent: Mozilla/5.0");
+
+    for name in [
+        "db",
+        "db.team.svc",
+        "db.team.svc.cluster.local",
+        "db.corp.internal",
+    ] {
+        let page = page_at(name);
+        assert_status(&client, "POST /v3/kv/put", &page, 200);
+        assert_status(&client, "GET /v2/keys/", &page, 200);
+        assert_status(
+            &client,
+            "GET /v3/watch",
+            &format!("{handshake}|{page}"),
+            101,
+        );
+
+        let foreign = format!("Origin: http://{name}:1");
+        assert_status(&client, "POST /v3/kv/put", &foreign, 403);
+    }
+
+    // A Service's name with only its namespace looks like a public name.
+    let page = page_at("db.team");
+    assert_status(
+        &client,
+        "GET /v3/watch",
+        &format!("{WEBSOCKET}|{page}"),
+        101,
+    );
+    assert_status(
+        &client,
+        "GET /v3/watch",
+        &format!("{handshake}|{page}"),
+        421,
+    );
 }
 
 #[test]
@@ -186,11 +233,12 @@ fn the_grpc_proxy_refuses_foreign_pages() {
         let headers = format!("{headers}|Content-Type: application/grpc");
         assert_status(&address, "POST /etcdserverpb.KV/Put", &headers, status);
     }
-    assert_status(&address, "GET /proxy/metrics", REBOUND_GET, 421);
-    for headers in [
-        "Host: any.example",
-        "Host: listed.example|User-Agent: Mozilla/5.0",
-    ] {
-        assert_status(&address, "GET /proxy/metrics", headers, 200);
+
+    for request in ["GET /metrics", "GET /proxy/metrics"] {
+        assert_status(&address, request, REBOUND_GET, 200);
     }
+    for name in ["listed.example", "db", "db.team.svc"] {
+        assert_status(&address, "GET /unknown", &page_at(name), 404);
+    }
+    assert_status(&address, "GET /unknown", "Host: any.example", 404);
 }

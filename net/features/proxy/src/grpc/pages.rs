@@ -46,8 +46,10 @@ pub(super) fn refuse_browser<T>(
 
     let mut checked = access.check_origin(&caller, is_encrypted);
     // Some monitoring services pose as browsers.
-    let is_health_check = HEALTH_PATHS.contains(&request.uri().path());
-    if caller.is_browser() && !is_encrypted && !is_health_check {
+    let path = request.uri().path();
+    let is_monitoring =
+        HEALTH_PATHS.contains(&path) || matches!(path, "/metrics" | "/proxy/metrics");
+    if caller.is_browser() && !is_encrypted && !is_monitoring {
         checked = access.check_host(&caller).and(checked);
     }
     let refusal = checked.err()?;

@@ -27,13 +27,13 @@ impl Endpoints {
     fn needs_known_name(&self, request: &Request) -> bool {
         let (caller, path) = (request.caller(), request.path.as_str());
         // Some monitoring services pose as browsers.
-        let is_health_check =
-            matches!(path, "/health" | "/version") || probes::find(path).is_some();
+        let is_monitoring =
+            matches!(path, "/health" | "/metrics" | "/version") || probes::find(path).is_some();
         // The console's page behind a TLS proxy. Its API calls have an `Origin`, which shows the scheme.
         let is_page = request.method == "GET"
             && caller.has_secure_url()
             && (path == "/" || self.console_for(request).is_some());
-        caller.is_browser() && !is_health_check && !is_page && !self.source.has_authorization()
+        caller.is_browser() && !is_monitoring && !is_page && !self.source.has_authorization()
     }
 
     /// Adds the CORS headers, if `--cors` allows the request's origin.
