@@ -209,6 +209,19 @@ impl BrowserAccess {
         self.check_name(caller.host)
     }
 
+    /// Checks that the page in `Origin` cannot have reached a proxy by DNS rebinding. A proxy that replaces `Host` leaves no other
+    /// trace of the name that the browser has used.
+    ///
+    /// # Errors
+    /// [`Refusal::Host`], or [`Refusal::Origin`] for a page that hides its origin.
+    pub fn check_page_name(&self, caller: &Caller<'_>) -> Result<(), Refusal> {
+        match caller.origin.and_then(|origin| origin.split_once("://")) {
+            Some(("https", _)) => Ok(()),
+            Some((_, host)) => self.check_name(host),
+            None => Err(Refusal::Origin("*".to_owned())),
+        }
+    }
+
     fn check_name(&self, host: &str) -> Result<(), Refusal> {
         let name = host_name(host);
         if is_private(&name) || self.is_known(&name, &self.browser_hosts) {

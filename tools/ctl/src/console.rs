@@ -18,7 +18,6 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reeve_api::schema::Message;
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT, Route};
-use reeve_platform::browser::Caller;
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -123,11 +122,9 @@ impl Server {
 
     async fn call(&self, request: Request<Incoming>) -> Result<Body, ApiError> {
         let (head, body) = request.into_parts();
-        // The session secret defeats DNS rebinding, so any `Host` is accepted.
-        let header = |name: &str| head.headers.get(name)?.to_str().ok();
-        let is_foreign = Caller::new(head.method.as_str(), header).is_foreign(false);
+        // No other origin has the secret, even after DNS rebinding, so any `Origin` and `Host` are accepted.
         let secret = head.headers.get(GUARD_HEADER);
-        let secret = secret.filter(|_| head.method == Method::POST && !is_foreign);
+        let secret = secret.filter(|_| head.method == Method::POST);
         let secret = secret.ok_or(ApiError::CrossSite)?.as_bytes();
         let name = head.uri.path().strip_prefix(API);
         if name == Some("session") {

@@ -21,6 +21,10 @@ impl Console {
         false
     }
 
+    pub(crate) fn is_guarded_call(_: &Request) -> bool {
+        false
+    }
+
     pub(crate) fn respond(&self, _: &Request, _: Option<&str>) -> Option<Response> {
         match *self {}
     }

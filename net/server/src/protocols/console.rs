@@ -34,6 +34,13 @@ impl Console {
         path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
     }
 
+    /// Whether a request is an API call with the header that a page of another origin cannot set.
+    pub(crate) fn is_guarded_call(request: &Request) -> bool {
+        request.method == "POST"
+            && request.path.starts_with(API)
+            && request.header(GUARD_HEADER).is_some()
+    }
+
     /// Responds to a request, or returns `None` for an API call that the gateway serves.
     pub(crate) fn respond(
         &self,
@@ -41,7 +48,7 @@ impl Console {
         certificate_name: Option<&str>,
     ) -> Option<Response> {
         let response = if let Some(route) = request.path.strip_prefix(API) {
-            if request.method != "POST" || request.header(GUARD_HEADER).is_none() {
+            if !Self::is_guarded_call(request) {
                 Self::failure(&ApiError::CrossSite)
             } else if route == "settings" {
                 let user = certificate_name.filter(|name| !name.is_empty());
@@ -71,7 +78,7 @@ impl Console {
         Response::new(error.http_status(), "application/json", error.to_json())
     }
 
-    /// Adds the security headers. CORS headers are never added: `--cors` does not apply to the console.
+    /// Adds the security headers. CORS headers are never added, so that no other origin can set the guard header.
     pub(crate) fn with_security_headers(response: Response) -> Response {
         let headers = HEADERS.into_iter();
         headers.fold(response, |response, (name, value)| {

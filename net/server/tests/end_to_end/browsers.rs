@@ -11,6 +11,7 @@ use reeve_testing::{ports, scheduler};
 const FOREIGN: &str = "Origin: https://page.example";
 const REBOUND: &str = "Host: page.example:1|Origin: http://page.example:1";
 const REBOUND_GET: &str = "Host: page.example:1|User-Agent: Mozilla/5.0";
+const GUARD: &str = "X-Reeve-Console: 1";
 const WEBSOCKET: &str = "Connection: Upgrade|Upgrade: websocket|Sec-WebSocket-Version: 13|Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
 
 /// The headers of a page that calls its own origin.
@@ -148,6 +149,43 @@ fn private_names_and_websocket_libraries_pass_the_check_of_host() {
 }
 
 #[test]
+fn a_console_call_may_come_through_a_proxy_that_changes_host() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_console_call_may_come_through_a_proxy_that_changes_host") {
+        return;
+    }
+    let launch = Launch::under_test().argument("--enable-v2");
+    let server = launch
+        .environment("ETCD_BROWSER_HOSTS", "listed.example")
+        .start();
+    let (client, call) = (server.endpoint(), "POST /console/api/v3/kv/range");
+
+    for (headers, status) in [
+        ("Origin: http://192.0.2.1:8", 200),
+        ("Origin: http://listed.example", 200),
+        ("Origin: https://proxy.example", 200),
+        ("Host: proxy|Origin: http://proxy:8", 200),
+        (REBOUND, 421),
+        ("Host: page.example|Origin: http://proxy:8", 421),
+        ("Origin: http://page.example:8", 421),
+        ("Origin: null", 403),
+    ] {
+        assert_status(&client, call, &format!("{GUARD}|{headers}"), status);
+    }
+
+    let origin = "Origin: http://192.0.2.1:8";
+    assert_status(&client, call, origin, 403);
+    for request in [
+        "OPTIONS /console/api/settings",
+        "POST /v3/kv/put",
+        "POST /v2/keys/a",
+    ] {
+        let text = assert_status(&client, request, &format!("{GUARD}|{origin}"), 403);
+        assert!(text.contains("--cors"), "{text}");
+    }
+}
+
+#[test]
 fn flags_and_authentication_allow_more() {
     let _permit = scheduler::shared();
     if !only_for_reeve("flags_and_authentication_allow_more") {
@@ -169,6 +207,13 @@ fn flags_and_authentication_allow_more() {
     let launch = Launch::under_test().environment("REEVE_ROOT_PASSWORD", "secret");
     let server = launch.argument("--bcrypt-cost=4").start();
     assert_status(&server.endpoint(), "GET /console/", REBOUND_GET, 200);
+    let proxied = format!("{GUARD}|Origin: http://proxy.example");
+    assert_status(
+        &server.endpoint(),
+        "POST /console/api/settings",
+        &proxied,
+        200,
+    );
     assert_status(
         &server.endpoint(),
         "POST /v3/auth/authenticate",

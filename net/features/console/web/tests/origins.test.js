@@ -8,7 +8,7 @@ import { after, test } from 'node:test';
 import { launchChromium } from './harness/browser.js';
 import { base64, createCertificate, startCluster, startCtlConsole, stopAll } from './harness/cluster.js';
 
-const browser = await launchChromium('--host-resolver-rules=MAP *.test 127.0.0.1', '--no-proxy-server');
+const browser = await launchChromium('--host-resolver-rules=MAP *.test 127.0.0.1, MAP *.internal 127.0.0.1', '--no-proxy-server');
 
 after(async () => {
   await browser.close();
@@ -74,7 +74,7 @@ const byName = (url, name) => url.replace('127.0.0.1', name);
 
 test('a page on another port or host neither reads nor deletes a key', async (t) => {
   const [member, port] = [await startStore(), await startSite(t)];
-  for (const host of ['127.0.0.1', 'localhost', 'site.test']) {
+  for (const host of ['127.0.0.1', 'localhost', 'site.internal', 'site.test']) {
     assert.deepEqual(await use(await visit(t, `http://${host}:${port}/`), member.url), [], host);
     assert.equal(await member.text('secret'), 'kept');
   }
@@ -99,26 +99,58 @@ test('--cors and --browser-hosts allow such pages', async (t) => {
   assert.deepEqual(await use(await visit(t, `${listed}/health`), listed), ['v3', 'v2', 'socket', 'console']);
 });
 
-test('both consoles work behind a port forward and a TLS proxy', async (t) => {
+/** How a reverse proxy sets `Host`: unchanged, as nginx does by default, and as it does with `Host $host`. */
+const HOSTS = {
+  kept: (received) => received,
+  upstream: (_, upstream) => upstream,
+  withoutPort: (received) => received.split(':')[0],
+};
+
+/** Starts a reverse proxy for a link, and returns the link as it is reached through `site`. */
+async function throughProxy(t, link, site, setHost, tls) {
+  const { host, origin } = new URL(link);
+  const forward = (incoming, outgoing) => {
+    const options = { method: incoming.method, headers: { ...incoming.headers, host: setHost(incoming.headers.host, host) } };
+    const reply = (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers));
+    incoming.pipe(request(origin + incoming.url, options, reply).on('error', () => outgoing.destroy()));
+  };
+  const port = await listen(t, site.startsWith('https') ? createTlsServer(tls, forward) : createServer(forward));
+  return link.replace(origin, `${site}:${port}`);
+}
+
+test('both consoles work behind a port forward and behind reverse proxies', async (t) => {
   const member = await startStore();
   const files = createCertificate('proxy', 1);
   const tls = { cert: readFileSync(files.cert), key: readFileSync(files.key) };
-  for (const [scheme, name, rewritesHost] of [
-    ['http', 'localhost', false],
-    ['https', 'proxy.test', false],
-    ['https', 'proxy.test', true],
+  for (const [site, setHost] of [
+    ['http://localhost', HOSTS.kept],
+    ['http://proxy.internal', HOSTS.upstream],
+    ['http://proxy.internal', HOSTS.withoutPort],
+    ['https://proxy.test', HOSTS.kept],
+    ['https://proxy.test', HOSTS.upstream],
   ]) {
     for (const link of [member.console, await startCtlConsole([member])]) {
-      const { host, origin } = new URL(link);
-      const forward = (incoming, outgoing) => {
-        const options = { method: incoming.method, headers: { ...incoming.headers, ...(rewritesHost && { host }) } };
-        const reply = (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers));
-        incoming.pipe(request(origin + incoming.url, options, reply).on('error', () => outgoing.destroy()));
-      };
-      const port = await listen(t, scheme === 'https' ? createTlsServer(tls, forward) : createServer(forward));
-      const page = await visit(t, link.replace(origin, `${scheme}://${name}:${port}`));
+      const page = await visit(t, await throughProxy(t, link, site, setHost, tls));
       await page.getByRole('treeitem').filter({ hasText: 'secret' }).waitFor();
       await page.close();
     }
+  }
+});
+
+test('a page whose name resolves to a reverse proxy cannot use the console', async (t) => {
+  const member = await startStore();
+  const callStatuses = (page) =>
+    page.evaluate(() => {
+      const call = { method: 'POST', body: '{"key":"YQ=="}', headers: { 'x-reeve-console': '1' } };
+      // With these options, the page sends `Origin: null`.
+      const hidden = { mode: 'same-origin', referrerPolicy: 'no-referrer' };
+      const status = async (options) => (await fetch('/console/api/v3/kv/range', { ...call, ...options })).status;
+      return Promise.all([{}, hidden].map(status));
+    });
+  for (const setHost of Object.values(HOSTS)) {
+    const page = await visit(t, await throughProxy(t, `${member.url}/health`, 'http://site.test', setHost));
+    const [plain, hidden] = await callStatuses(page);
+    assert.equal(plain, 421);
+    assert.ok([403, 421].includes(hidden), `${hidden}`);
   }
 });

@@ -1,6 +1,7 @@
 //! Applies the rules for web browsers to the requests of the client and metrics ports.
 
 use super::{Endpoints, probes};
+use crate::protocols::console::Console;
 use crate::protocols::http::{Request, Response};
 use reeve_platform::browser::Refusal;
 
@@ -20,7 +21,15 @@ impl Endpoints {
         if !is_encrypted && self.needs_known_name(request) {
             access.check_host(&caller)?;
         }
-        access.check_origin(&caller, is_encrypted)
+
+        // Only a page of the console's own origin can set the guard header, so a proxy has changed `Host` if the two differ.
+        let is_console_call =
+            self.console_for(request).is_some() && Console::is_guarded_call(request);
+        match access.check_origin(&caller, is_encrypted) {
+            Err(_) if is_console_call && self.source.has_authorization() => Ok(()),
+            Err(_) if is_console_call => access.check_page_name(&caller),
+            checked => checked,
+        }
     }
 
     /// Whether a page could gain anything from this request by DNS rebinding.
