@@ -4,6 +4,11 @@
 //! foreign origin is therefore refused. With DNS rebinding, a page makes its own host name resolve to the server, and then has the
 //! same origin. Such a request is recognized by its `Host`.
 
+mod refusal;
+
+pub use refusal::{Refusal, RefusalLog};
+
+use refusal::shortened;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -17,6 +22,7 @@ pub struct Caller<'a> {
     origin: Option<&'a str>,
     /// `Sec-Fetch-Site`. Browsers send it only to HTTPS URLs and to loopback, and a page cannot set it.
     site: Option<&'a str>,
+    user_agent: &'a str,
     is_navigation: bool,
     is_browser: bool,
 }
@@ -43,6 +49,7 @@ impl<'a> Caller<'a> {
             host: header("host").unwrap_or_default(),
             origin,
             site,
+            user_agent: header("user-agent").unwrap_or_default(),
             is_navigation: mode == Some("navigate"),
             is_browser,
         }
@@ -76,36 +83,6 @@ impl<'a> Caller<'a> {
     #[must_use]
     pub fn has_secure_url(&self) -> bool {
         self.site.is_some()
-    }
-}
-
-/// Why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The request comes from a page of this origin.
-    #[error(
-        "This server refuses requests from web pages of other origins. To allow this one, add {0:?} to --cors."
-    )]
-    Origin(String),
-    /// The request has this host name.
-    #[error(
-        "This server refuses browsers that use the name {0:?}, to prevent DNS rebinding. Use TLS or an IP address, or add the \
-         name to --browser-hosts."
-    )]
-    Host(String),
-    /// The request has this host name, and need not be from a browser.
-    #[error("This server refuses the Host {0:?}, because --host-whitelist does not list it.")]
-    Whitelist(String),
-}
-
-impl Refusal {
-    /// The HTTP status of the response.
-    #[must_use]
-    pub fn status(&self) -> u16 {
-        match self {
-            Refusal::Origin(_) => 403,
-            Refusal::Host(_) | Refusal::Whitelist(_) => 421,
-        }
     }
 }
 
@@ -161,7 +138,8 @@ impl BrowserAccess {
         if caller.is_foreign(is_encrypted) && self.allowed_origin(caller).is_none() {
             // Images, scripts and sandboxed pages state no origin, so only `*` allows them.
             let origin = caller.origin.filter(|origin| origin.contains("://"));
-            return Err(Refusal::Origin(origin.map_or("*".to_owned(), with_port)));
+            let origin = origin.map_or("*".to_owned(), with_port);
+            return Err(Refusal::Origin(shortened(&origin)));
         }
         Ok(())
     }
@@ -189,7 +167,7 @@ impl BrowserAccess {
         if self.is_known(&name, &self.whitelist) {
             Ok(())
         } else {
-            Err(Refusal::Whitelist(name))
+            Err(Refusal::Whitelist(shortened(&name)))
         }
     }
 
@@ -227,7 +205,7 @@ impl BrowserAccess {
         if is_private(&name) || self.is_known(&name, &self.browser_hosts) {
             Ok(())
         } else {
-            Err(Refusal::Host(name))
+            Err(Refusal::Host(shortened(&name)))
         }
     }
 

@@ -1,12 +1,13 @@
 //! Requests with the headers of a web browser, on every listener. The console's tests repeat the main cases in Chromium.
 
 use std::process::Command;
+use std::time::Duration;
 
 use reeve_testing::command::Running;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::{only_for_reeve, under_test};
 use reeve_testing::server::Launch;
-use reeve_testing::{ports, scheduler};
+use reeve_testing::{ports, scheduler, wait_until};
 
 const FOREIGN: &str = "Origin: https://page.example";
 const REBOUND: &str = "Host: page.example:1|Origin: http://page.example:1";
@@ -259,6 +260,52 @@ fn a_whitelist_applies_to_every_client_name_and_path() {
 }
 
 #[test]
+fn a_refusal_is_short_text_and_is_logged_once() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("a_refusal_is_short_text_and_is_logged_once") {
+        return;
+    }
+    let mut server = Launch::under_test().start();
+    let (client, peer) = (
+        server.endpoint(),
+        format!("127.0.0.1:{}", server.peer_port()),
+    );
+
+    for _ in 0..5 {
+        assert_status(&client, "POST /v3/kv/put", FOREIGN, 403);
+        assert_status(&client, "GET /console/", REBOUND_GET, 421);
+        assert_status(&client, "POST /v3/kv/put", "Host: served.example", 200);
+    }
+    let long = "a.".repeat(1000);
+    for header in [format!("Origin: http://{long}"), format!("Host: {long}")] {
+        let headers = [&header, "User-Agent: Mozilla/5.0"];
+        let response = Http::connect(&client).request("GET", "/console/", &headers, "");
+        assert_eq!(
+            response.header("content-type"),
+            Some("text/plain; charset=utf-8")
+        );
+        assert!(
+            response.status > 400 && response.body.len() < 500,
+            "{response:?}"
+        );
+    }
+
+    // The log is written in order, so this line comes last.
+    assert_status(&peer, "GET /members", REBOUND_GET, 401);
+    wait_until!(
+        Duration::from_secs(60),
+        server.printed().contains("does not serve web browsers"),
+        "the last refusal is not logged"
+    );
+    let log = server.printed();
+    assert_eq!(log.matches("refused an HTTP request").count(), 5, "{log}");
+    assert!(
+        log.contains("page.example") && log.contains("Mozilla/5.0"),
+        "{log}"
+    );
+}
+
+#[test]
 fn the_grpc_proxy_refuses_foreign_pages() {
     let _permit = scheduler::shared();
     if !only_for_reeve("the_grpc_proxy_refuses_foreign_pages") {
@@ -278,6 +325,8 @@ fn the_grpc_proxy_refuses_foreign_pages() {
         let headers = format!("{headers}|Content-Type: application/grpc");
         assert_status(&address, "POST /etcdserverpb.KV/Put", &headers, status);
     }
+    proxy.wait_for_log("to --cors");
+    proxy.wait_for_log("to --browser-hosts");
 
     for request in ["GET /metrics", "GET /proxy/metrics"] {
         assert_status(&address, request, REBOUND_GET, 200);

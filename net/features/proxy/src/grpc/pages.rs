@@ -10,7 +10,7 @@ use reeve_api::etcdserverpb::{
     RangeRequest, WatchCreateRequest, WatchRequest, kv_methods, watch_methods,
     watch_request::RequestUnion,
 };
-use reeve_platform::browser::{BrowserAccess, Caller};
+use reeve_platform::browser::{BrowserAccess, Caller, RefusalLog};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -30,6 +30,7 @@ const HEALTH_PATHS: [&str; 2] = ["/health", "/proxy/health"];
 /// The response to a request of a foreign web page. A page can make gRPC calls here, because they are also served over HTTP/1.1.
 pub(super) fn refuse_browser<T>(
     access: &BrowserAccess,
+    log: &RefusalLog,
     request: &Request<T>,
     is_encrypted: bool,
 ) -> Option<Response<Body>> {
@@ -52,7 +53,9 @@ pub(super) fn refuse_browser<T>(
     if caller.is_browser() && !is_encrypted && !is_monitoring {
         checked = access.check_host(&caller).and(checked);
     }
+
     let refusal = checked.err()?;
+    log.record(&refusal, &caller);
     let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::FORBIDDEN);
     Some(page(status, TEXT, format!("{refusal}\n")))
 }

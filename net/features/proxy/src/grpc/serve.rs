@@ -8,7 +8,7 @@ use crate::tls::ServerTls;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use reeve_platform::browser::BrowserAccess;
+use reeve_platform::browser::{BrowserAccess, RefusalLog};
 use reeve_platform::log;
 use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
@@ -44,6 +44,7 @@ pub(super) struct Server {
     builder: Arc<Builder<TokioExecutor>>,
     proxy: Arc<Proxy>,
     browsers: Arc<BrowserAccess>,
+    refusals: Arc<RefusalLog>,
     /// Whether gRPC is disabled, as on the metrics listener.
     is_http_only: bool,
 }
@@ -75,6 +76,7 @@ impl Server {
         Server {
             builder: Arc::new(builder),
             browsers: Arc::new(browsers),
+            refusals: Arc::default(),
             proxy,
             is_http_only: false,
         }
@@ -159,7 +161,8 @@ impl Server {
         let shared_memory = Arc::clone(&memory);
         let service = service_fn(move |request| {
             let (proxy, memory) = (Arc::clone(&proxy), Arc::clone(&shared_memory));
-            let refusal = pages::refuse_browser(&self.browsers, &request, is_encrypted);
+            let refusal =
+                pages::refuse_browser(&self.browsers, &self.refusals, &request, is_encrypted);
             async move {
                 if let Some(refusal) = refusal {
                     return Ok(refusal);

@@ -32,7 +32,7 @@ impl Endpoints {
         }
     }
 
-    /// Whether a page could gain anything from this request by DNS rebinding.
+    /// Whether a plaintext request must use a name that rules out DNS rebinding.
     fn needs_known_name(&self, request: &Request) -> bool {
         let (caller, path) = (request.caller(), request.path.as_str());
         // Some monitoring services pose as browsers.

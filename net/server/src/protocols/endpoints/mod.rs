@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::metrics::{self, Count};
 use crate::protocols::console::Console;
 use crate::protocols::grpc::compress;
-use crate::protocols::http::{Request, Response};
+use crate::protocols::http::{Request, Response, refuse};
 use crate::protocols::v2::V2Api;
 use crate::runtime::log::Level;
 use crate::runtime::reactor;
@@ -193,7 +193,7 @@ impl Endpoints {
         client_info: ClientInfo<'_>,
     ) -> Option<Response> {
         if let Err(refusal) = self.admit(request, client_info.is_encrypted) {
-            return Some(Response::error(refusal.status(), &refusal.to_string()));
+            return Some(refuse(request, &refusal));
         }
 
         let options = &self.options;

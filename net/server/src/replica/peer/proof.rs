@@ -7,13 +7,14 @@
 //! (see `reverse`), so a running cluster can adopt a secret one member at a time.
 
 use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};
-use crate::protocols::http::{Request, Response};
+use crate::protocols::http::{self, Request, Response};
 use crate::runtime::reactor;
 use crate::runtime::tls::Credentials;
 use crate::runtime::transport::TransportStream;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use reeve_peer::{MAGIC, Output, Refusal};
+use reeve_platform::browser;
 use std::sync::Arc;
 
 /// The text before the challenge. Dialers match it, so it must not change.
@@ -89,10 +90,7 @@ pub(crate) async fn refuse_http(
     request: &Request,
 ) -> Option<Response> {
     if request.caller().is_browser() {
-        return Some(Response::error(
-            401,
-            "the peer port does not serve web browsers",
-        ));
+        return Some(http::refuse(request, &browser::Refusal::PeerPort));
     }
     if !credentials.has_peer_secret() {
         return None;

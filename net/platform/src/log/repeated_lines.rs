@@ -10,7 +10,7 @@ const MAX_KEYS: usize = 64;
 
 /// Decides which occurrences of an event to log. `Key` identifies the event, such as an error text or a peer.
 #[derive(Debug)]
-pub(crate) struct RepeatedLines<Key = String> {
+pub struct RepeatedLines<Key = String> {
     interval: Duration,
     logged: RefCell<BTreeMap<Key, LastLine>>,
 }
@@ -30,7 +30,8 @@ impl<Key: Ord> Default for RepeatedLines<Key> {
 
 impl<Key: Ord> RepeatedLines<Key> {
     /// Logs each event at most once per `interval`.
-    pub(crate) fn every(interval: Duration) -> Self {
+    #[must_use]
+    pub fn every(interval: Duration) -> Self {
         RepeatedLines {
             interval,
             logged: RefCell::default(),
@@ -38,12 +39,12 @@ impl<Key: Ord> RepeatedLines<Key> {
     }
 
     /// If the event should be logged now, returns the number of occurrences suppressed since its last line.
-    pub(crate) fn should_log(&self, key: Key) -> Option<u64> {
+    pub fn should_log(&self, key: Key) -> Option<u64> {
         self.should_log_at(key, Instant::now())
     }
 
     /// Like [`Self::should_log`], at the given time.
-    pub(crate) fn should_log_at(&self, key: Key, now: Instant) -> Option<u64> {
+    pub fn should_log_at(&self, key: Key, now: Instant) -> Option<u64> {
         let mut logged = self.logged.borrow_mut();
         let is_recent =
             |last: &LastLine| now.saturating_duration_since(last.logged_at) < self.interval;
@@ -70,7 +71,7 @@ impl<Key: Ord> RepeatedLines<Key> {
     }
 
     /// Resets the limiter after recovery, so that the next event is logged.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         self.logged.borrow_mut().clear();
     }
 }
