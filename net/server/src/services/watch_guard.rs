@@ -2,7 +2,8 @@
 //!
 //! A watcher is created even without a quorum, against this member's auth state. Before the hub queues events for a stream, it
 //! compares the published auth state with the one that the stream was last checked against. If the rights of the stream's user
-//! have changed, the stream counts as full: its watchers lag, and lose nothing, until `watch/revocation.rs` has checked them all.
+//! have changed, the stream counts as full: its watchers lag, and lose nothing, until `watch/revocation.rs` has found them all
+//! permitted, or has ended the stream.
 
 use super::authorization::refuse_if_outdated;
 use super::errors;
@@ -95,6 +96,11 @@ impl WatchGuard {
 
     #[cold]
     fn has_same_rights(&self) -> bool {
+        // The hub asks again and again while a stream is held, which must not cost a read of the store each time.
+        if self.is_in_doubt() {
+            return false;
+        }
+
         let StreamGuard { handle, caller } = &self.stream;
         let store = handle.store();
         let Ok(state) = handle.access.refresh(&store.view(), &caller.user) else {
@@ -114,10 +120,10 @@ impl WatchGuard {
         self.stream.caller.user.version() != self.accepted.get()
     }
 
-    /// Waits until the watchers must be authorized again, and returns the version of the rights to pass to [`Self::accept`].
-    pub(super) async fn until_in_doubt(&self) -> u64 {
+    /// Waits until the watchers must be authorized again.
+    pub(super) async fn until_in_doubt(&self) {
         let user = &self.stream.caller.user;
-        user.changed_since(self.accepted.get()).await
+        user.changed_since(self.accepted.get()).await;
     }
 
     /// Records that this version of the user's rights permits all watchers.

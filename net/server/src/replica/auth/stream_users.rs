@@ -96,6 +96,15 @@ impl StreamCaller {
         let is_current = |own| matches!(&*rights, Rights::User(current, _) if *current == own);
         !self.password.is_none_or(is_current)
     }
+
+    /// Whether the caller still is an existing user, so that a grant can restore its access.
+    pub(crate) fn is_valid_user(&self) -> bool {
+        match &*self.user.rights.borrow() {
+            Rights::None => false,
+            Rights::Unrestricted => true,
+            Rights::User(..) => !self.has_lost_password(),
+        }
+    }
 }
 
 /// All users with open streams.

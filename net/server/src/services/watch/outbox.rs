@@ -85,7 +85,7 @@ impl Sink {
 
     /// Whether the rights of the stream's user have changed, so that its watchers get no events.
     pub(super) fn is_withheld(&self) -> bool {
-        matches!(self, Sink::Client(outbox) if outbox.guard.is_in_doubt())
+        matches!(self, Sink::Client(outbox) if !outbox.guard.allows_delivery() && outbox.guard.is_in_doubt())
     }
 
     /// Whether the receiver has too many unread bytes.

@@ -38,6 +38,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "crashes before a jump",
     "elections",
     "forced jumps",
+    "gaps in permissions",
     "hashes compared",
     "invalid tokens tried",
     "large puts next to hoarding clients",
@@ -272,11 +273,11 @@ planted! {
     clock_in_seconds: Lease, [Leases, NoFaults];
     stale_auth_state: Permission, [Auth, Latency], 13;
     auth_barrier_ignored: Permission, [Auth, Latency];
-    retried_without_stamp: Permission, [Auth, Latency], 93;
+    retried_without_stamp: Permission, [Auth, Latency], 31;
     pending_grant_ignored: Lease, [Leases, Latency], 82;
-    token_replayed: Permission, [Auth, Crashes, LongReplays], 91;
+    token_replayed: Permission, [Auth, Crashes, LongReplays], 51;
     token_survives_password_change: Permission, [Auth];
-    watch_not_reauthorized: Permission, [Auth, Latency], 9;
+    watch_not_reauthorized: Permission, [Auth, Latency];
     long_read_not_authorized: Permission, [Auth];
     range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys], 91;
     read_index_skipped: Linearizability, [Latency];

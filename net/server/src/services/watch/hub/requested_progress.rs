@@ -55,6 +55,12 @@ impl Hub {
         handled.wait().await;
     }
 
+    /// Continues a stream whose events and progress were withheld.
+    pub(in super::super) fn resume_withheld(&self, stream: u64) {
+        self.state.borrow_mut().retry_progress(stream);
+        self.wakeup.raise();
+    }
+
     /// Responds to the progress requests that are due. Must not be called while a revision is partly delivered.
     pub(super) fn respond_to_progress_requests(&self, state: &mut HubState) {
         while let Some(stream) = state.progress_retries.pop_first() {
@@ -82,6 +88,11 @@ impl Hub {
         let Some(open) = state.streams.get_mut(&stream) else {
             return;
         };
+        // Progress would reveal that the watched keys have not changed.
+        if open.sink.is_withheld() {
+            return;
+        }
+
         let owed = open.owed_progress.take();
         let Some(owed) = owed.filter(|_| !open.watchers.is_empty()) else {
             return;

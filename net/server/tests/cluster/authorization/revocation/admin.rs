@@ -4,8 +4,10 @@ use prost::Message;
 use reeve_api::authpb::Permission;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_testing::grpc::Client;
+use reeve_testing::http1::Http;
 
 use super::super::{add_user, call, enable_auth, log_in};
+use super::streams::KEY;
 
 /// The key and the range end that stand for all keys.
 pub(super) const ALL_KEYS: (&str, &str) = ("\0", "\0");
@@ -143,5 +145,16 @@ impl Admin {
     pub(super) async fn put(&mut self, key: &str, value: &str) -> i64 {
         let written = self.client.put(key.as_bytes(), value.as_bytes()).await;
         written.expect("put failed")
+    }
+
+    /// Writes to the keys of the v3 and v2 streams.
+    pub(super) async fn write(&mut self, endpoint: &str, value: &str) {
+        self.put(KEY, value).await;
+
+        let token = (self.token.as_ref()).map(|token| format!("Authorization: {token}"));
+        let path = format!("/v2/keys/key?value={}", value.replace(' ', "%20"));
+        let mut http = Http::connect(endpoint);
+        let response = http.request("PUT", &path, token.as_deref().as_slice(), "");
+        assert!(response.status < 300, "{response:?}");
     }
 }

@@ -22,7 +22,11 @@ use crate::members::Plan;
 use crate::network::Rule;
 
 /// Runs `scenario` on a single member, with authentication enabled.
-fn on_one_member(test: &str, launch: Launch, scenario: impl AsyncFnOnce(&Server, Admin)) {
+pub(super) fn on_one_member(
+    test: &str,
+    launch: Launch,
+    scenario: impl AsyncFnOnce(&Server, Admin),
+) {
     let _permit = scheduler::shared();
     if programs::only_for_reeve(test) {
         let server = launch.argument("--bcrypt-cost=4").start();
@@ -34,13 +38,13 @@ fn on_one_member(test: &str, launch: Launch, scenario: impl AsyncFnOnce(&Server,
     }
 }
 
-async fn client_of(admin: &mut Admin, user: &str, endpoint: &str) -> Client {
+pub(super) async fn client_of(admin: &mut Admin, user: &str, endpoint: &str) -> Client {
     Client::connect(endpoint)
         .await
         .with("token", admin.token_of(user).await)
 }
 
-async fn next(stream: &mut Streaming<Bytes>) -> Result<pb::WatchResponse, Code> {
+pub(super) async fn next(stream: &mut Streaming<Bytes>) -> Result<pb::WatchResponse, Code> {
     let message = timeout(TIMEOUT, stream.message()).await.expect("timed out");
     let message = message.map_err(|status| status.code())?;
     Ok(decode(

@@ -3,6 +3,7 @@
 
 mod admin;
 mod cases;
+mod gaps;
 mod streams;
 mod tls;
 
@@ -12,7 +13,6 @@ use std::time::Duration;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_testing::command::Running;
 use reeve_testing::grpc::Client;
-use reeve_testing::http1::Http;
 use reeve_testing::{ports, programs, run, scheduler};
 use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::call;
 use crate::members::Plan;
 use admin::{ALL_KEYS, Admin};
-use streams::{KEY, Kind, SECRET, Stream};
+use streams::{Kind, SECRET, Stream};
 use tls::Pki;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -142,19 +142,8 @@ impl Table {
         streams
     }
 
-    /// Writes to the keys of the v3 and v2 streams.
     async fn write(&mut self, value: &str) {
-        self.admin.put(KEY, value).await;
-
-        let token = self
-            .admin
-            .token
-            .as_ref()
-            .map(|token| format!("Authorization: {token}"));
-        let path = format!("/v2/keys/key?value={}", value.replace(' ', "%20"));
-        let mut http = Http::connect(&self.endpoint);
-        let response = http.request("PUT", &path, token.as_deref().as_slice(), "");
-        assert!(response.status < 300, "{response:?}");
+        self.admin.write(&self.endpoint, value).await;
     }
 
     async fn release_locks(&mut self) {

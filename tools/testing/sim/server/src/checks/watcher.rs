@@ -89,7 +89,8 @@ impl Watcher {
             header_revision,
             compacted,
         ));
-        // No watcher gets an event from after its permission was revoked, however old the watcher or stale its member is.
+        // A watcher gets an event only if its user has had the permission at some time since that write, however old the watcher
+        // or stale its member is.
         let request = &self.cursor.request;
         let since = ledger.before(request.start_revision - 1);
         let needs = needs_of_range(&request.key, &request.range_end, READ);

@@ -178,6 +178,7 @@ pub(crate) async fn administer(world: Rc<World>) {
             0 => revoke_root_role(&admin).await,
             1 => revoke_zone(&admin, user, zone).await,
             2 => revoke_token(&admin).await,
+            3 if chance(50) => widen_zone(&admin, user, zone).await,
             _ => {
                 _ = admin
                     .set_zone(user, zone, pick(&[READ, WRITE, READ | WRITE, READ | WRITE]))
@@ -253,6 +254,37 @@ async fn revoke_zone(admin: &Client, user: User, zone: u8) {
             }
         }
     }
+}
+
+/// Replaces a user's permission on a zone with a revoke and a grant, as Terraform does. That must not end the user's watch.
+async fn widen_zone(admin: &Client, user: User, zone: u8) {
+    let world = &admin.world;
+    admin.set_zone(user, zone, READ).await;
+    let Some(client) = logged_in(world, user).await else {
+        return;
+    };
+    let mut watch_client = WatchClient::new(client);
+    let Ok(call) = watch_client.open().await else {
+        return;
+    };
+    watch_client.create(&call, create_request(zone_range(zone)));
+
+    let change = async {
+        sleep(50 * MILLISECOND).await;
+        admin.set_zone(user, zone, 0).await;
+        admin.execute(put(world, zone)).await;
+        admin.set_zone(user, zone, READ | WRITE).await;
+    };
+    // The client reads during the gap too, so that an event that arrives before the grant fails the permission check.
+    let (received, ()) = zip(watch_client.receive_for(&call, 300 * MILLISECOND), change).await;
+    let is_revoked = received.is_err_and(|end| end.message.contains("has lost its authorization"));
+    if is_revoked && world.options.is_fault_free() {
+        fail!(
+            Availability,
+            "a short gap in a permission has ended a watch"
+        );
+    }
+    report::count("gaps in permissions");
 }
 
 /// A token that a member has accepted and that has not been used since.
