@@ -264,6 +264,9 @@ impl Checkpoints {
     ) -> Result<bool, NodeError> {
         let (charged_bytes, has_ended) = self.file.write(slice, store, disk, now_ms, turn)?;
         self.pace.spend(charged_bytes);
+        if has_ended {
+            self.schedule.ended(self.file.waited_ms);
+        }
         Ok(has_ended)
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use reeve_node::ProposalRefusal;
+use reeve_simulated_disk::{IoOutcome, Request};
 
 const SHORTEST: u64 = 128 << 10;
 const LONGEST: u64 = 2 << 20;
@@ -132,6 +133,70 @@ fn sparse_writes_share_checkpoints_and_reach_the_page_file_in_five_seconds() {
         seconds.dedup_by_key(|(_, copied)| *copied);
         assert!(seconds.len() <= 38, "{interval_s} s: {seconds:?}");
     }
+}
+
+/// A single member on whose page file each operation takes `latency_ms`.
+fn single_member(latency_ms: u64, adjust_options: fn(&mut NodeOptions)) -> Cluster {
+    let cluster = Cluster::configured(1, 0, 1 << 20, LONGEST, |cluster| {
+        cluster.shortest_segment = Some(SHORTEST);
+        cluster.checkpoint_entries = 1 << 40;
+        cluster.adjust_options = adjust_options;
+    });
+    cluster.devices[&1].set_fault_injector(move |request: &Request<'_>| {
+        let is_slow = request.path == Path::new("/pages");
+        IoOutcome::after(u64::from(is_slow) * latency_ms * 1_000_000)
+    });
+    cluster
+}
+
+/// Puts `value` 200 times per second. Returns the applied and the checkpointed index after each half second.
+fn write_steadily(cluster: &mut Cluster, value: &[u8], seconds: u64) -> Vec<(u64, u64)> {
+    let put = Body::Put(Put {
+        key: b"key",
+        value,
+        ..Put::default()
+    });
+    let mut samples = Vec::new();
+    for step in 1..=seconds * 200 {
+        cluster.now_ms += 5;
+        cluster.propose(1, &put);
+        cluster.settle();
+        if step.is_multiple_of(100) {
+            let applied = cluster.node(1).state().applied_index;
+            samples.push((applied, checkpointed_index(cluster, 1)));
+        }
+    }
+    samples
+}
+
+fn assert_at_most_five_seconds_old(samples: &[(u64, u64)]) {
+    let mut pairs = samples.iter().zip(&samples[10..]);
+    let is_fresh = pairs.all(|((applied, _), (_, copied))| applied <= copied);
+    assert!(is_fresh, "{samples:?}");
+}
+
+#[test]
+fn a_busy_member_keeps_its_page_file_five_seconds_old() {
+    let mut cluster = single_member(10, |_| {});
+    assert_at_most_five_seconds_old(&write_steadily(&mut cluster, b"value", 16));
+}
+
+/// At the lowest rate, each of these checkpoints would take over two seconds. Throttling does not count as the disk's time.
+#[test]
+fn a_throttled_checkpoint_ends_before_the_page_file_is_five_seconds_old() {
+    let mut cluster = single_member(0, |options| options.checkpoints.pace = 8 << 10);
+    assert_at_most_five_seconds_old(&write_steadily(&mut cluster, &incompressible(5000), 13));
+}
+
+/// Each checkpoint takes at least 0.8 s here: its pages, the bitmap, an fsync and the meta page.
+#[test]
+fn a_busy_member_gives_checkpoints_only_a_tenth_of_a_slow_disk() {
+    let mut cluster = single_member(200, |_| {});
+    write_steadily(&mut cluster, b"value", 10);
+
+    let mut samples = write_steadily(&mut cluster, b"value", 16);
+    samples.dedup_by_key(|(_, copied)| *copied);
+    assert!((2..=3).contains(&samples.len()), "{samples:?}");
 }
 
 #[test]

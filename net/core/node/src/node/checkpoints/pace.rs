@@ -117,7 +117,7 @@ impl WritePace {
         let is_limited = min_charge.is_some();
         let (pace, sync_bytes) = if is_limited {
             (lowest_pace, SYNC_BYTES)
-        } else if self.may_use_lowest_rate(storage, file, schedule, activity) {
+        } else if self.may_use_lowest_rate(storage, file, schedule, activity, now_ms) {
             (lowest_pace, FEW_CLIENTS_SYNC_BYTES)
         } else {
             (options.pace, SYNC_BYTES)
@@ -239,6 +239,7 @@ impl WritePace {
         file: &PageFile,
         schedule: &Schedule,
         activity: &Activity,
+        now_ms: u64,
     ) -> bool {
         let Some(progress) = file.progress() else {
             return false;
@@ -247,7 +248,13 @@ impl WritePace {
             let since = (amount.saturating_sub(begun), limit.saturating_sub(begun));
             is_ahead(progress, since)
         };
+        // Nothing stalls at this deadline, so the checkpoint may use all of its time.
+        let keeps_file_fresh = (schedule.time_to_stay_fresh(now_ms))
+            .filter(|_| activity.follows_load && file.is_checkpointing())
+            .is_none_or(|(used_ms, total_ms)| is_ahead(progress, (used_ms, 2 * total_ms)));
+
         storage.wal.last_group_bytes() <= FEW_CLIENTS_GROUP_BYTES
+            && keeps_file_fresh
             && !activity.is_sweeping
             && !activity.is_defragmenting
             && !activity.is_installing

@@ -71,8 +71,10 @@ pub(crate) struct Slice {
 pub(crate) struct PageFile {
     file: FileHandle,
     job: Option<CheckpointJob>,
-    /// The job cannot continue until submitted I/O completes.
-    waits_for_disk: bool,
+    /// Since this time, the job cannot continue until submitted I/O completes.
+    waits_since_ms: Option<u64>,
+    /// The total of those waits for the running or last job. Unlike the job's duration, it does not include throttling.
+    pub(super) waited_ms: u64,
     overwrite_space: OverwriteSpace,
     file_space: FileSpace,
     /// After an on-demand growth has failed: the earliest retry time in milliseconds, and the number of pages that were denied.
@@ -90,7 +92,8 @@ impl PageFile {
         PageFile {
             file,
             job: None,
-            waits_for_disk: false,
+            waits_since_ms: None,
+            waited_ms: 0,
             overwrite_space: OverwriteSpace::Sufficient,
             file_space: FileSpace::Sufficient,
             denied_growth: None,
@@ -139,7 +142,7 @@ impl PageFile {
     }
 
     pub(crate) fn waits_for_disk(&self) -> bool {
-        self.waits_for_disk
+        self.waits_since_ms.is_some()
     }
 
     /// Starts the write-out that `begin` returns, if any. None may be running.
@@ -148,6 +151,7 @@ impl PageFile {
         sync_bytes: u64,
         begin: impl FnOnce(WritePlan) -> Option<CheckpointJob>,
     ) {
+        self.waited_ms = 0;
         self.job = begin(WritePlan {
             file: self.file,
             token: TOKEN_JOB,
@@ -171,7 +175,7 @@ impl PageFile {
         now_ms: u64,
         turn: &mut Turn,
     ) -> Result<(u64, bool), NodeError> {
-        let (Some(job), false) = (&mut self.job, self.waits_for_disk) else {
+        let (Some(job), None) = (&mut self.job, self.waits_since_ms) else {
             return Ok((0, false));
         };
         if let OverwriteSpace::Refused(at) = self.overwrite_space {
@@ -192,7 +196,7 @@ impl PageFile {
         let charged = job.charged_bytes() - before;
 
         match progress {
-            Progress::Waiting => self.waits_for_disk = true,
+            Progress::Waiting => self.waits_since_ms = Some(now_ms),
             Progress::Paced if slice.bytes == 0 => turn.work_later = true,
             Progress::Paced => turn.work_left = true,
             Progress::Finished if job.is_out_of_space() => {
@@ -315,7 +319,7 @@ impl PageFile {
                 unreachable!("I/O completion without a running write-out")
             };
             job.on_completion(completion);
-            self.waits_for_disk = false;
+            self.waited_ms += now_ms.saturating_sub(self.waits_since_ms.take().unwrap_or(now_ms));
             return Ok(());
         }
         self.file_space = match (self.file_space, completion.result) {
@@ -425,7 +429,7 @@ impl PageFile {
     /// Asserts the invariants that hold between turns.
     pub(crate) fn check_invariants(&self) {
         debug_assert!(
-            self.job.is_some() || !self.waits_for_disk,
+            self.job.is_some() || !self.waits_for_disk(),
             "only a running write-out can wait for the disk"
         );
         debug_assert!(

@@ -57,8 +57,28 @@ pub(super) const SMALL_CHECKPOINT_BYTES: u64 = 512 << 10;
 /// A member is *quiet* while it appends at most this many entries per second.
 const QUIET_ENTRIES_PER_SECOND: u64 = 100;
 
-/// The maximum age on a quiet member, whose page file must lack at most 5 s of writes. The rest is the time to write the checkpoint.
-const MAX_QUIET_AGE_MS: u64 = 3500;
+/// The page file should lack at most 5 s of writes. A checkpoint therefore starts at the first age, and should end by the second.
+const FRESH_START_MS: u64 = 3500;
+pub(super) const FRESH_END_MS: u64 = 4700;
+
+/// Unless the member is quiet, those checkpoints may take the disk's time divided by this.
+const DISK_SHARE_DIVISOR: u64 = 10;
+
+/// How long the last two checkpoints have waited for the disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DiskTime([u64; 2]);
+
+impl DiskTime {
+    pub(super) fn record(&mut self, waited_ms: u64) {
+        self.0 = [self.0[1], waited_ms];
+    }
+
+    /// The time between the starts of two checkpoints at which they take their share. The shorter wait counts, because a stall or
+    /// a bulk load says little about the next checkpoint.
+    pub(super) fn interval_ms(self) -> u64 {
+        self.0[0].min(self.0[1]) * DISK_SHARE_DIVISOR
+    }
+}
 
 /// Measures whether the member is quiet, over periods of a second.
 #[derive(Clone, Copy, Debug, Default)]
@@ -135,6 +155,8 @@ pub(super) struct Inputs {
     pub(super) is_small: bool,
     /// See [`QUIET_ENTRIES_PER_SECOND`].
     pub(super) is_quiet: bool,
+    /// See [`DiskTime::interval_ms`].
+    pub(super) is_within_disk_share: bool,
 }
 
 /// A checkpoint that is due.
@@ -200,8 +222,8 @@ fn by_space(options: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
 
 /// The page file is too old. This precedes [`by_cost`], whose checkpoints may be optional.
 fn by_age(_: &CheckpointOptions, inputs: &Inputs) -> Option<Due> {
-    let limit_ms = if inputs.is_quiet {
-        MAX_QUIET_AGE_MS
+    let limit_ms = if inputs.is_quiet || inputs.is_within_disk_share {
+        FRESH_START_MS
     } else {
         MAX_AGE_MS
     };
@@ -333,6 +355,15 @@ mod tests {
     }
 
     #[test]
+    fn one_slow_checkpoint_does_not_delay_the_next() {
+        let mut time = DiskTime::default();
+        for (waited_ms, interval_ms) in [(40, 0), (30_000, 400), (2000, 20_000), (50, 500)] {
+            time.record(waited_ms);
+            assert_eq!(time.interval_ms(), interval_ms);
+        }
+    }
+
+    #[test]
     fn each_rule_matches_at_its_threshold_and_not_before() {
         let options = CheckpointOptions {
             entries_limit: 50_000,
@@ -395,6 +426,8 @@ mod tests {
             case!(Some(Entries), is_small: true, is_quiet: true, age_ms: Some(3500)),
             case!(Some(Entries), is_quiet: true, age_ms: Some(3500), unsettled_bytes: 90 * MIB),
             case!(Some(Entries), is_small: true, idle_ms: Some(5000), holds_segments: true),
+            case!(None, is_within_disk_share: true, age_ms: Some(3499)),
+            case!(Some(Entries), is_within_disk_share: true, age_ms: Some(3500), unsettled_bytes: 90 * MIB),
         ];
         for (expected, inputs) in cases {
             let is_timed = inputs.age_ms.or(inputs.idle_ms).is_some();

@@ -1,7 +1,7 @@
 //! Collects the inputs of the checkpoint [`policy`], and tracks whether a checkpoint is blocked or late.
 
 use super::page_file::PageFile;
-use super::policy::{self, AppendRate, Due, Inputs};
+use super::policy::{self, AppendRate, DiskTime, Due, Inputs};
 use crate::node::storage::Storage;
 use crate::node::{CheckpointOptions, Turn};
 use reeve_engine::btree::{TreeId, View};
@@ -52,6 +52,11 @@ pub(crate) struct Schedule {
     /// When the last checkpoint started, or when the state was last seen unchanged since then.
     unchanged_at_ms: u64,
     append_rate: AppendRate,
+    /// When the last checkpoint started.
+    started_at_ms: u64,
+    /// When it should end, so that the page file stays fresh.
+    fresh_until_ms: u64,
+    disk_time: DiskTime,
 }
 
 impl Schedule {
@@ -68,7 +73,20 @@ impl Schedule {
         self.wal_at_last_checkpoint = storage.wal.statistics();
         self.replayed_bytes -= self.replayed_bytes(storage);
         self.matches_previous = !has_changed;
-        self.unchanged_at_ms = now_ms;
+        self.fresh_until_ms = self.unchanged_at_ms + policy::FRESH_END_MS;
+        (self.started_at_ms, self.unchanged_at_ms) = (now_ms, now_ms);
+    }
+
+    /// Records the end of a checkpoint that has waited this long for the disk.
+    pub(super) fn ended(&mut self, waited_ms: u64) {
+        self.disk_time.record(waited_ms);
+    }
+
+    /// The time that the running checkpoint has used, and the total that it may use to keep the page file fresh. `None` if it
+    /// started too late for that.
+    pub(super) fn time_to_stay_fresh(&self, now_ms: u64) -> Option<(u64, u64)> {
+        let total_ms = self.fresh_until_ms.checked_sub(self.started_at_ms)?;
+        Some((now_ms.saturating_sub(self.started_at_ms), total_ms))
     }
 
     /// Whether a checkpoint would now release little WAL and memory, compared with the pages that every checkpoint writes.
@@ -174,6 +192,7 @@ impl Schedule {
                 && storage.wal.has_old_segment_after(older_index),
             is_small: self.is_small(storage),
             is_quiet: self.append_rate.is_quiet(),
+            is_within_disk_share: now_ms >= self.started_at_ms + self.disk_time.interval_ms(),
         };
         policy::due(&self.options, &inputs)
     }
