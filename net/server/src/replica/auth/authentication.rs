@@ -294,6 +294,24 @@ impl Authentication {
         self.hashing.run(queue, Some(id), compare).await
     }
 
+    /// Whether setting `password` would only change the salt of `hash`. A hash of another cost is never verified here, because it
+    /// may be too costly, and setting the password again is the way to replace it.
+    pub(crate) async fn is_unchanged(
+        &self,
+        hash: Secret<Vec<u8>>,
+        password: &str,
+    ) -> Result<bool, Busy> {
+        let parts = str::from_utf8(&hash.0).map(str::parse::<bcrypt::HashParts>);
+        let has_cost = matches!(parts, Ok(Ok(parts)) if parts.get_cost() == self.cost);
+        if !has_cost || password.len() > PASSWORD_BYTES {
+            return Ok(false);
+        }
+
+        let password = Secret(password.to_owned());
+        self.verify_password(NEW_PASSWORDS, Some(hash), password)
+            .await
+    }
+
     /// Hashes a new password, in the same format as etcd.
     pub(crate) async fn hash(
         &self,
@@ -338,6 +356,22 @@ mod tests {
             let nonexistent = auth.verify_password(b"ann", None, secret(""));
             assert!(!nonexistent.await.unwrap());
         });
+    }
+
+    #[test]
+    fn only_the_same_password_at_the_same_cost_is_unchanged() {
+        let auth = Authentication::for_tests();
+        let hash = |password: &str, cost| bcrypt::hash(password, cost).unwrap();
+        for (stored, password, is_unchanged) in [
+            (hash("pass", 4), "pass", true),
+            (hash("other", 4), "pass", false),
+            (hash("pass", 5), "pass", false),
+            (hash(&"x".repeat(72), 4), &"x".repeat(73), false),
+            (String::new(), "pass", false),
+        ] {
+            let outcome = block_on(auth.is_unchanged(Secret(stored.clone().into()), password));
+            assert_eq!(outcome, Ok(is_unchanged), "{stored}");
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::auth_methods;
 use reeve_engine::apply::Applied;
-use reeve_engine::auth::{Access, AuthState, Permission, Secret};
+use reeve_engine::auth::{Access, AuthState, Permission, Secret, load_user};
 use reeve_engine::command::{AUTH_FORMAT, AuthCommand, Body};
 use reeve_engine::mvcc::State;
 use std::rc::Rc;
@@ -237,6 +237,12 @@ async fn change_password(
                 .decode(&request.hashed_password)
                 .map_err(|_| no_password_user())?,
         )
+    } else if has_password(&handle, &request.name, &request.password).await? {
+        // Configuration tools set a password at every run, which must not end the user's calls. The auth state was confirmed
+        // before this handler ran, so the response is linearizable without an entry.
+        let (state, _) = load_store_and_auth_state(&handle).await?;
+        let header = Some(handle.header(state.revision));
+        return Ok(pb::AuthUserChangePasswordResponse { header });
     } else {
         hash(&handle, request.password).await?
     };
@@ -246,6 +252,20 @@ async fn change_password(
     };
     let header = Some(change(&handle, &context, command).await?);
     Ok(pb::AuthUserChangePasswordResponse { header })
+}
+
+async fn has_password(
+    handle: &SequencerHandle,
+    user: &str,
+    password: &str,
+) -> Result<bool, Status> {
+    let record = handle.read(|reader| load_user(&reader.view(), user.as_bytes()));
+    let Some(record) = record.await? else {
+        return Ok(false);
+    };
+
+    let is_unchanged = (handle.access.authentication).is_unchanged(record.password, password);
+    is_unchanged.await.map_err(|_| errors::overloaded())
 }
 
 /// etcd has no gRPC code for this error.

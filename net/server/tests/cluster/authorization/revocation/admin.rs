@@ -133,9 +133,13 @@ impl Admin {
     }
 
     pub(super) async fn change_password(&mut self, user: &str) {
+        self.set_password(user, "another").await;
+    }
+
+    pub(super) async fn set_password(&mut self, user: &str, password: &str) {
         let request = pb::AuthUserChangePasswordRequest {
             name: user.to_owned(),
-            password: "another".to_owned(),
+            password: password.to_owned(),
             ..Default::default()
         };
         self.change(auth_methods::USER_CHANGE_PASSWORD, request)

@@ -13,7 +13,7 @@ use reeve_testing::{ports, programs, run, scheduler};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Streaming};
 
-use super::super::{call, encoded};
+use super::super::{PASSWORD, call, encoded};
 use super::admin::{ALL_KEYS, Admin};
 use super::streams::{KEY, Kind, SECRET, Stream, create_request, open_raw};
 use super::tls::Pki;
@@ -205,6 +205,26 @@ fn a_jwt_ends_with_its_password_and_not_with_other_changes() {
             expect(Err(Code::InvalidArgument)).await;
         },
     );
+}
+
+#[test]
+fn the_same_password_again_ends_no_stream_and_no_token() {
+    let test = "the_same_password_again_ends_no_stream_and_no_token";
+    let (_key, jwt) = jwt_flag("1h");
+    for flag in ["--auth-token=simple", &jwt] {
+        let launch = Launch::under_test().argument(flag);
+        on_one_member(test, launch, async |server, mut admin| {
+            admin.add_user("ann", ALL_KEYS).await;
+            let (endpoint, token) = (server.endpoint(), admin.token_of("ann").await);
+            let mut watch = Stream::open(Kind::Watch, "watch", &endpoint, Some(&token)).await;
+
+            admin.set_password("ann", PASSWORD).await;
+            admin.put(KEY, "harmless").await;
+            watch.expect_value("harmless").await;
+            let mut ann = Client::connect(&endpoint).await.with("token", token);
+            ann.get(b"key").await.expect("the token must stay valid");
+        });
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Changes that take a permission away for a moment, or that change nothing.
+//! Watch streams that are held, because their user has lost a permission that may return.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::watch_request::RequestUnion;

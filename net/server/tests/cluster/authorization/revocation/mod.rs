@@ -17,7 +17,7 @@ use reeve_testing::{ports, programs, run, scheduler};
 use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 
-use super::call;
+use super::{PASSWORD, call};
 use crate::members::Plan;
 use admin::{ALL_KEYS, Admin};
 use streams::{Kind, SECRET, Stream};
@@ -91,7 +91,10 @@ impl Revocation {
             Self::RoleRevoked => admin.revoke_role(victim, spare).await,
             Self::RoleDeleted => admin.delete_role(spare).await,
             Self::UserDeleted => admin.delete_user(spare).await,
-            Self::PasswordChanged => admin.change_password(spare).await,
+            Self::PasswordChanged => {
+                admin.change_password(spare).await;
+                admin.set_password(victim, PASSWORD).await;
+            }
             Self::CertificateRevoked => {
                 pki.revoke(&[UNUSED]);
                 // One interval for the reload, and one for the check of the connections.

@@ -148,10 +148,15 @@ impl Requests {
             // Delete root less often, because many other requests need it.
             9 if user == "root" => (auth::USER_DELETE, json!({"name": self.text(&USERS)})),
             9 => (auth::USER_DELETE, json!({"name": user})),
-            10 => (
-                auth::USER_CHANGE_PASSWORD,
-                json!({"name": user, "password": self.text(&PASSWORDS)}),
-            ),
+            // Unlike etcd, Reeve ignores a request that sets the current password.
+            10 => {
+                let is_first = self
+                    .passwords
+                    .get(user)
+                    .is_some_and(|own| own == PASSWORDS[0]);
+                let request = json!({"name": user, "password": PASSWORDS[usize::from(is_first)]});
+                (auth::USER_CHANGE_PASSWORD, request)
+            }
             11 | 12 if user == "root" => (
                 auth::USER_GRANT_ROLE,
                 json!({"user": "root", "role": "root"}),

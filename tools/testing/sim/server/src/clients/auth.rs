@@ -19,6 +19,10 @@ use std::rc::Rc;
 
 const ALL_PERMISSIONS: u8 = u8::MAX;
 
+/// A bcrypt hash of [`PASSWORD`] at the lowest cost, in base64.
+const HASHED_PASSWORD: &str =
+    "JDJiJDA0JGFiY2RlZmdoaWprbG1ub3BxcnN0dXUycjlPZkpuZkNzZG5lQVhBR0huUzRVcEZGUDhXSXJX";
+
 impl Client {
     /// Sends an auth change, whose response has only a header. Returns `None` if the change has taken effect.
     async fn change(&self, path: &str, request: &impl Message) -> Option<ErrorOutcome> {
@@ -106,11 +110,11 @@ impl Client {
         }
     }
 
-    /// Sets the same password again, which revokes the user's tokens. Returns whether that has taken effect.
+    /// Sets the same password again as a hash, which revokes the user's tokens. Returns whether that has taken effect.
     async fn change_password(&self, user: User) -> bool {
         let request = pb::AuthUserChangePasswordRequest {
             name: user.name(),
-            password: PASSWORD.to_owned(),
+            hashed_password: HASHED_PASSWORD.to_owned(),
             ..pb::AuthUserChangePasswordRequest::default()
         };
         let path = auth_methods::USER_CHANGE_PASSWORD;
