@@ -173,7 +173,7 @@ test('undo restores a prefix and a deleted key, but not a key that changes after
   await ui.sees('Will be deleted (1)/undo/addednew', 'dialog');
   assert.match(await ui.text('dialog'), /Will be changed.*Revision \d+ · .*\d\d:\d\d:\d\d.*Will be created/);
   await put('/undo/busy', 'newest');
-  await ui.attempt('Restore 4 keys');
+  await ui.attempt('Restore 3 keys and delete 1 key');
   await ui.sees('Not restored: 1 key. /undo/busy: It changed after the preview.', 'dialog');
   const values = await Promise.all(['changed', 'deleted', 'busy'].map((key) => member.text(`/undo/${key}`)));
   assert.deepEqual([values, await count('/undo')], [['old', 'old', 'newest'], 3]);
@@ -203,14 +203,14 @@ test('the undo preview has values and counts, skips live leases, and keeps its b
   await ui.sees('15 to create, 15 to change, 15 to delete, 0 unchanged', 'dialog');
   await ui.sees('/many/1/1bad → good', 'dialog');
   await ui.sees('Skipped, because of a live lease (1)/many/lock', 'dialog');
-  const button = await ui.button('Restore 45 keys').boundingBox();
-  assert.ok(button.y + button.height <= ui.page.viewportSize().height);
-  await ui.submit('Restore 45 keys');
+  const action = 'Restore 30 keys and delete 15 keys';
+  assert.ok(await ui.isOnScreen(ui.button(action)));
+  await ui.submit(action);
   assert.equal(await member.text('/many/lock'), 'held');
   await ui.click('Undo');
   await ui.field('Or to this revision').fill(revision);
   await ui.page.getByRole('checkbox').check();
-  await ui.submit('Restore 1 key');
+  await ui.submit('Delete 1 key');
   assert.equal(await count('/many'), 30);
 });
 

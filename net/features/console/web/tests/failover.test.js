@@ -79,7 +79,7 @@ test('an undo continues through a leader change and a lost response, and knows i
   assert.equal(await count(), '300');
 
   await ui.takeToast('Undo');
-  await ui.submit('Restore 300 keys');
+  await ui.submit('Delete 300 keys');
   assert.equal(await count(), undefined);
 });
 

@@ -55,7 +55,7 @@ test('the planner passes the cases that it shares with reevectl undo', async (t)
 
     const listed = await ui.texts('[aria-label^=Kept] .key');
     assert.equal(listed.join('\n'), kept.map((key) => `${folder}/${key}`).join('\n'), name);
-    await ui.submit((await ui.text('dialog')).includes('nothing to undo') ? 'Cancel' : /^Restore/);
+    await ui.submit((await ui.text('dialog')).includes('nothing to undo') ? 'Cancel' : /^(Restore|Delete) /);
     assert.deepEqual(await contents(folder), expected, name);
   }
 });
@@ -125,7 +125,8 @@ test('one click undoes a delete, and keeps what others wrote since', async (t) =
 
   await ui.takeToast('Undo');
   await ui.sees('Will be deleted (2)', 'dialog');
-  await ui.submit('Restore 2 keys');
+  await ui.submit('Delete 2 keys');
+  await ui.sees('Deleted 2 keys.', '.toast');
   assert.deepEqual(await contents('/click'), { 1: 'theirs', new: 'theirs' });
 
   await ui.go('#/keys?key=/click/new');
@@ -152,7 +153,7 @@ test('Undo opens with the delete, shows its progress, and says how far it got wh
   await ui.sees('129 / 300', 'dialog .gauge');
   assert.ok(await ui.isOnScreen(ui.dialog.locator('.gauge .meter')));
   await ui.click('Stop');
-  await ui.sees(/Stopped. Restored so far: 128 keys.*64 keys had no response/, 'dialog');
+  await ui.sees(/Stopped. Restored 128 keys.*64 keys had no response/, 'dialog');
   assert.equal(Object.keys(await contents('/large')).length, 128);
 
   await ui.submit('Restore 171 keys');
@@ -178,4 +179,35 @@ test('a prefix shows its recent changes with their users, and reverts one', asyn
   await ui.submit('Restore 29 keys');
   await ui.sees(/root(29|30) created/, 'tbody tr:first-child');
   assert.equal(own.ctl('--user=root:root-password', 'get', '/app/7', '--print-value-only'), 'later\n');
+});
+
+test('Undo acts on the change that the page shows and names a delete, and History restores a version', async (t) => {
+  const first = await member.put('/shown/key', 'one');
+  const second = await member.put('/shown/key', 'two');
+  const ui = await open(t, `${member.console}#/keys?key=/shown/key&tab=history`);
+  await ui.sees(`Changes in revision ${second}`);
+  assert.equal(await ui.button('Restore this version').count(), 0);
+  const third = await member.put('/shown/key', 'theirs');
+  await ui.sees(`Mod revision${third}`);
+  await ui.click('Undo');
+  await ui.sees('theirs → one', 'dialog');
+  await ui.submit('Cancel');
+
+  await ui.follow(new RegExp(`^Revision ${first} `));
+  await ui.sees(`Changes in revision ${first}`);
+  await ui.click('Undo');
+  await ui.button('Delete 1 key').waitFor();
+  await ui.submit('Cancel');
+  await ui.click('Restore this version');
+  await ui.submit('Restore 1 key');
+  assert.equal(await member.text('/shown/key'), 'one');
+
+  // Without new reads, the page keeps showing the restored value.
+  await ui.follow('Value');
+  await ui.sees('Version4');
+  await ui.sees('one', '.code');
+  await ui.page.route('**/kv/range', (route) => route.request().postDataJSON().keys_only || route.fallback());
+  await member.put('/shown/key', 'unseen');
+  await ui.click('Undo');
+  await ui.sees(/nothing to undo.*a later write changed them \(1\)/, 'dialog');
 });

@@ -1,5 +1,5 @@
 // The recent changes under a prefix.
-import { useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import type { Burst } from '../../api/bursts';
 import { type Changes, DEPTH_FACTOR, recentChanges } from '../../api/changes';
 import { type Range, prefixRange } from '../../api/ranges';
@@ -40,11 +40,13 @@ function Row({ burst, range }: { burst: Burst; range: Range }) {
   );
 }
 
-export function RecentChanges({ prefix }: { prefix: Bytes }) {
+/** `onShown` receives the revisions of the first row. */
+export function RecentChanges({ prefix, onShown }: { prefix: Bytes; onShown: (revisions?: string) => void }) {
   const [wantedDepth, setDepth] = useState<number>();
   const [rows, setRows] = useState(PAGE_ROWS);
   const range = prefixRange(prefix);
   const loaded = useLoad<Changes>(wantedDepth, (_, signal) => recentChanges(range, signal, wantedDepth));
+  useLayoutEffect(() => onShown(loaded.data?.bursts[0]?.revisions), [loaded.data]);
   return (
     <Card title={t('Recent changes')} actions={<Button icon="refresh" label={t('Refresh')} onClick={refresh} />}>
       <Await loaded={loaded}>

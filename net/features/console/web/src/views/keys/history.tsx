@@ -1,19 +1,23 @@
 // The revisions of a key, each with its diff against the one before.
-import { useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { explain } from '../../api/errors';
 import { type History as Versions, getEarlierHistory, getHistory } from '../../api/history';
 import { getKey, getPrevious } from '../../api/keys';
 import { Code, hasCode } from '../../api/transport';
 import { revisionTimes } from '../../api/journal';
+import { keyRange } from '../../api/ranges';
+import { mayWrite } from '../../api/session';
 import { t } from '../../i18n';
 import { formatClock, formatDate } from '../../i18n/format';
 import { Diff, ShowMore } from '../../ui/code';
-import { Badge, Card } from '../../ui/controls';
+import { Badge, Button, Card } from '../../ui/controls';
+import { openDialog } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
 import { type Params, link } from '../../ui/router';
 import { Await, Empty, Notice } from '../../ui/states';
 import type { Bytes } from '../../values/bytes';
 import { isSecret } from '../../values/kubernetes';
+import { Undo } from './undo';
 import { Masked } from './value';
 
 const PAGE_VERSIONS = 20;
@@ -29,10 +33,18 @@ async function loadChange(key: Bytes, revision: number) {
   return { before, after, secret: [before, after].some((kv) => kv && isSecret(key, kv.value)) };
 }
 
-function Change({ name, revision, isRevealed }: { name: Bytes; revision: number; isRevealed: boolean }) {
+function Change({ name, revision, current, isRevealed }: HistoryProps & { revision: number }) {
   const loaded = useLoad(revision, () => loadChange(name, revision));
+  const restore = () => {
+    const title = t('Restore the version of revision {revision}', { revision });
+    openDialog(<Undo range={keyRange(name)} given={{ revision: `${revision}` }} title={title} />);
+  };
+  const isRestorable = loaded.data?.after && revision !== current && mayWrite(keyRange(name));
   return (
-    <Card title={t('Changes in revision {revision}', { revision })}>
+    <Card
+      title={t('Changes in revision {revision}', { revision })}
+      actions={isRestorable && <Button icon="back" label={t('Restore this version')} onClick={restore} />}
+    >
       <Await loaded={loaded}>
         {({ before, after, secret }) => {
           if (!after && !before) return <Empty icon="search" title={t('Key not found')} />;
@@ -74,15 +86,19 @@ interface HistoryProps {
   current?: number;
   params: Params;
   isRevealed: boolean;
+  /** Receives the revision whose change is on the screen. */
+  onShown: (revision?: number) => void;
 }
 
-export function History({ name, current, params, isRevealed }: HistoryProps) {
+export function History(props: HistoryProps) {
+  const { name, current, params, onShown } = props;
   const [limit, setLimit] = useState(PAGE_VERSIONS);
   const { recent, versions, end, error } = useVersions(name, limit);
   // Times need a quorum and may be unknown, so the list does not wait for them.
   const revisions = versions.map((version) => version.modified);
   const times = useLoad(revisions.join(), () => revisionTimes(revisions)).data;
   const revision = Number(params.revision) || revisions[0];
+  useLayoutEffect(() => onShown(revision), [revision]);
   return (
     <Await loaded={recent}>
       {() => (
@@ -106,7 +122,7 @@ export function History({ name, current, params, isRevealed }: HistoryProps) {
             {end === 'compacted' && <p class="more">{t('Older revisions have been compacted.')}</p>}
             {end === 'created' && !versions.length && <p class="more">{t('This key has never existed.')}</p>}
           </nav>
-          {revision !== undefined && <Change name={name} revision={revision} isRevealed={isRevealed} />}
+          {revision !== undefined && <Change {...props} revision={revision} />}
         </div>
       )}
     </Await>

@@ -1,4 +1,5 @@
 // One key: its metadata, value and history.
+import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { type KeyValue, getKey } from '../../api/keys';
 import { getLease, leaseToHex } from '../../api/leases';
@@ -34,7 +35,7 @@ function LeaseStat({ id }: { id: string }) {
   return <a href={link('leases', { id: leaseToHex(id) })}>{data && !error ? <Countdown lease={data} /> : leaseToHex(id)}</a>;
 }
 
-function KeyBody({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isRevealed: boolean }) {
+function KeyBody({ kv, params, children }: { kv: KeyValue; params: Params; children: ComponentChildren }) {
   const showsHistory = params.tab === 'history';
   const tab = (name: string | undefined, label: string) => (
     <a href={link('keys', { key: kv.key, search: params.search, tab: name })} aria-current={showsHistory === Boolean(name)}>
@@ -54,11 +55,7 @@ function KeyBody({ kv, params, isRevealed }: { kv: KeyValue; params: Params; isR
         {tab(undefined, t('Value'))}
         {tab('history', t('History'))}
       </nav>
-      {showsHistory ? (
-        <History name={kv.key} current={kv.modified} params={params} isRevealed={isRevealed} />
-      ) : (
-        <Value kv={kv} params={params} isRevealed={isRevealed} />
-      )}
+      {children}
     </>
   );
 }
@@ -68,22 +65,20 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
   const [isRevealed, setRevealed] = useState(false);
   const kv = loaded.data;
   const secret = useMemo(() => isSecret(name, kv?.value ?? ''), [kv]);
-  // Undoing the change that the History tab shows goes back to the revision before it.
-  const shownChange = params.tab === 'history' ? Number(params.revision) || kv?.modified : undefined;
+  const [shownChange, setShownChange] = useState<number>();
+  const history = params.tab === 'history' && (
+    <History name={name} current={kv?.modified} params={params} isRevealed={isRevealed} onShown={setShownChange} />
+  );
+  // Undo acts on the change that the page shows, even if another client has written the key since.
+  const beforeShownChange = shownChange ? { revision: `${shownChange - 1}` } : undefined;
+  const shownValue = kv ? { revisions: `${kv.modified}` } : undefined;
+  const undo = () => openDialog(<Undo range={keyRange(name)} given={history ? beforeShownChange : shownValue} />);
   return (
     <>
       <Breadcrumbs path={name} href={prefixLink} />
       <PageHeader title={<KeyText bytes={name.slice(name.slice(0, -1).lastIndexOf('/') + 1)} />}>
         <Button icon="live" label={t('Follow')} href={link('live', { prefix: name })} />
-        {mayWrite(keyRange(name)) && (
-          <Button
-            icon="back"
-            label={t('Undo')}
-            onClick={() =>
-              openDialog(<Undo range={keyRange(name)} given={shownChange ? { revision: `${shownChange - 1}` } : undefined} />)
-            }
-          />
-        )}
+        {mayWrite(keyRange(name)) && <Button icon="back" label={t('Undo')} onClick={undo} />}
         {kv && mayWrite(keyRange(name)) && (
           <>
             <Button icon="clock" label={t('Set TTL')} onClick={() => openDialog(<SetTtl kv={kv} />)} />
@@ -107,13 +102,19 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
       <Await loaded={loaded}>
         {(found) =>
           found ? (
-            <KeyBody kv={found} params={params} isRevealed={isRevealed} />
-          ) : params.tab === 'history' ? (
-            <History name={name} params={params} isRevealed={isRevealed} />
+            <KeyBody kv={found} params={params}>
+              {history || <Value kv={found} params={params} isRevealed={isRevealed} />}
+            </KeyBody>
           ) : (
-            <Empty icon="search" title={t('Key not found')} text={t('It may have been deleted, or its lease may have expired.')}>
-              <Button icon="clock" label={t('History')} href={link('keys', { ...params, tab: 'history' })} />
-            </Empty>
+            history || (
+              <Empty
+                icon="search"
+                title={t('Key not found')}
+                text={t('It may have been deleted, or its lease may have expired.')}
+              >
+                <Button icon="clock" label={t('History')} href={link('keys', { ...params, tab: 'history' })} />
+              </Empty>
+            )
           )
         }
       </Await>

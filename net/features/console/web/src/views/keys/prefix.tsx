@@ -1,4 +1,5 @@
 // The overview of a prefix.
+import { useState } from 'preact/hooks';
 import { type Listing, listChildren } from '../../api/keys';
 import { prefixRange } from '../../api/ranges';
 import { mayWrite, session } from '../../api/session';
@@ -65,6 +66,9 @@ export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params
   const loaded = useLoad(prefix, () => listChildren(prefix, SHOWN_ENTRIES));
   const total = loaded.data?.total;
   const showsChanges = params.tab === 'changes';
+  const [revisions, setRevisions] = useState<string>();
+  const undo = () =>
+    openDialog(<Undo range={prefixRange(prefix)} given={showsChanges && revisions ? { revisions } : undefined} />);
   const tab = (name: string | undefined, label: string) => (
     <a href={link('keys', { ...params, tab: name })} aria-current={showsChanges === Boolean(name)}>
       {label}
@@ -86,9 +90,7 @@ export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params
           onClick={() => openDialog(<Export prefix={prefix} total={total ?? 0} />)}
         />
         {session.value.editable && <Button icon="upload" label={t('Import')} onClick={() => openDialog(<Import />)} />}
-        {mayWrite(prefixRange(prefix)) && (
-          <Button icon="back" label={t('Undo')} onClick={() => openDialog(<Undo range={prefixRange(prefix)} />)} />
-        )}
+        {mayWrite(prefixRange(prefix)) && <Button icon="back" label={t('Undo')} onClick={undo} />}
         {prefix && mayWrite(prefixRange(prefix)) && (
           <Button
             icon="trash"
@@ -104,7 +106,7 @@ export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params
         {tab('changes', t('Recent changes'))}
       </nav>
       {showsChanges ? (
-        <RecentChanges key={prefix} prefix={prefix} />
+        <RecentChanges key={prefix} prefix={prefix} onShown={setRevisions} />
       ) : (
         <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
       )}

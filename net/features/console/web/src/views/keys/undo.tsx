@@ -7,7 +7,7 @@ import { UndoError, revisionAt } from '../../api/journal';
 import type { Range } from '../../api/ranges';
 import { Restoration } from '../../api/restore';
 import { formatRevisions } from '../../api/revisions';
-import { type Plan, changesOwnership, planRevert, planRewind } from '../../api/undo';
+import { type Plan, type Step, changesOwnership, planRevert, planRewind } from '../../api/undo';
 import { t } from '../../i18n';
 import { formatChanges, formatKeys, formatTime } from '../../i18n/format';
 import { Progress } from '../../ui/controls';
@@ -67,11 +67,31 @@ function TargetFields({ target, bursts, onTarget }: { target: Target; bursts: Bu
   );
 }
 
-function interruption({ restored, unconfirmed }: Restoration, reason: string) {
-  const state = t('{reason} Restored so far: {keys}. Restore continues with the rest.', {
-    reason,
-    keys: formatKeys(restored.size),
-  });
+/** How many keys the steps write, and how many they delete because the keys did not exist earlier. */
+function countSteps(steps: Step[]) {
+  const deletes = steps.filter((step) => !step.earlier).length;
+  return { puts: steps.length - deletes, deletes };
+}
+
+function actionLabel(steps: Step[]) {
+  const { puts, deletes } = countSteps(steps);
+  if (!deletes) return t('Restore {keys}', { keys: formatKeys(puts) });
+  if (!puts) return t('Delete {keys}', { keys: formatKeys(deletes) });
+  return t('Restore {restored} and delete {deleted}', { restored: formatKeys(puts), deleted: formatKeys(deletes) });
+}
+
+function outcome({ restored }: Restoration) {
+  const { puts, deletes } = countSteps([...restored.values()]);
+  const sentences = [
+    (puts || !deletes) && t('Restored {keys}.', { keys: formatKeys(puts) }),
+    deletes && t('Deleted {keys}.', { keys: formatKeys(deletes) }),
+  ];
+  return sentences.filter(Boolean).join(' ');
+}
+
+function interruption(restoration: Restoration, reason: string) {
+  const { unconfirmed } = restoration;
+  const state = t('{reason} {outcome} Another attempt continues with the rest.', { reason, outcome: outcome(restoration) });
   const doubt =
     unconfirmed.size &&
     t('The write of {keys} had no response, and may have been applied.', { keys: formatKeys(unconfirmed.size) });
@@ -79,12 +99,10 @@ function interruption({ restored, unconfirmed }: Restoration, reason: string) {
 }
 
 /** Announces the result, and offers to undo it. Throws if keys were not restored. */
-function conclude(range: Range, { restored, failures, revisions }: Restoration, kept: number) {
+function conclude(range: Range, restoration: Restoration, kept: number) {
+  const { restored, failures, revisions } = restoration;
   const own = formatRevisions(revisions);
-  const summary = [
-    t('Restored {keys}.', { keys: formatKeys(restored.size) }),
-    kept && t('Kept {keys} that a later write changed.', { keys: formatKeys(kept) }),
-  ];
+  const summary = [outcome(restoration), kept && t('Kept {keys} that a later write changed.', { keys: formatKeys(kept) })];
   const undo = { label: t('Undo'), run: () => openDialog(<Undo range={range} given={{ revisions: own }} />) };
   if (restored.size) toast(summary.filter(Boolean).join(' '), own ? undo : undefined);
 
@@ -98,9 +116,11 @@ interface UndoProps {
   given?: Target;
   /** The user has already asked for this undo. It starts by itself, unless it would overwrite or skip something. */
   isRequested?: boolean;
+  /** Names `given`, which the user then cannot change. */
+  title?: string;
 }
 
-export function Undo({ range, given, isRequested }: UndoProps) {
+export function Undo({ range, given, isRequested, title }: UndoProps) {
   const [chosen, setChosen] = useState(given);
   const [restoresLeases, setRestoresLeases] = useState(false);
   const [progress, setProgress] = useState<{ done: number; total: number }>();
@@ -136,8 +156,8 @@ export function Undo({ range, given, isRequested }: UndoProps) {
 
   return (
     <Dialog
-      title={t('Undo')}
-      action={t('Restore {keys}', { keys: formatKeys(steps.length) })}
+      title={title ?? t('Undo')}
+      action={actionLabel(steps)}
       wide
       danger={destroys}
       disabled={!steps.length || steps.some(changesOwnership)}
@@ -146,7 +166,7 @@ export function Undo({ range, given, isRequested }: UndoProps) {
       status={progress && <Progress {...progress} />}
       onSubmit={undo}
     >
-      <TargetFields target={target} bursts={bursts} onTarget={setChosen} />
+      {!title && <TargetFields target={target} bursts={bursts} onTarget={setChosen} />}
       {Boolean(found?.liveLeases.length) && (
         <label class="checkbox">
           <input type="checkbox" checked={restoresLeases} onChange={(event) => setRestoresLeases(event.currentTarget.checked)} />
