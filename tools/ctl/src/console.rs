@@ -17,8 +17,9 @@ use hyper::server::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reeve_api::schema::Message;
-use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT, Route};
+use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, PROGRESS_INTERVAL, ROOT, Route, progress_request};
 use std::convert::Infallible;
+use std::iter::repeat_with;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -153,17 +154,23 @@ impl Server {
         let caller = self
             .cluster
             .caller(token.and_then(|token| token.to_str().ok()));
-        match route {
+        let (method, requests): (_, Pin<Box<dyn Stream<Item = Bytes> + Send>>) = match route {
             Route::Rpc(method) if method.streams_responses => {
                 let requests = body.split(|byte| *byte == b'\n').map(parse);
-                let requests = requests.collect::<Result<_, _>>()?;
-                let responses = caller.stream(method.path, requests).await?;
-                let lines =
-                    responses.map(|response| Ok(Frame::data(line(response, method.response))));
-                Ok(Either::Right(StreamBody::new(Box::pin(lines))))
+                let requests: Vec<_> = requests.collect::<Result<_, _>>()?;
+                (method, Box::pin(tokio_stream::iter(requests)))
             }
-            _ => route.respond(&caller, parse(&body)?).await.map(full_body),
-        }
+            Route::Replay(method) => {
+                let repeated = tokio_stream::iter(repeat_with(progress_request));
+                let create = tokio_stream::once(parse(&body)?);
+                (method, Box::pin(create.chain(repeated.throttle(PROGRESS_INTERVAL))))
+            }
+            _ => return route.respond(&caller, parse(&body)?).await.map(full_body),
+        };
+
+        let responses = caller.stream(method.path, requests).await?;
+        let lines = responses.map(|response| Ok(Frame::data(line(response, method.response))));
+        Ok(Either::Right(StreamBody::new(Box::pin(lines))))
     }
 }
 

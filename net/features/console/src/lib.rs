@@ -16,4 +16,4 @@ pub use assets::{Asset, HEADERS, ROOT, asset};
 pub use backend::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply};
 pub use mode::Mode;
 pub use reeve_doctor::reported::needed_metrics;
-pub use route::{API, GUARD_HEADER, Route, settings};
+pub use route::{API, GUARD_HEADER, PROGRESS_INTERVAL, Route, progress_request, settings};

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::clientspb::clients_methods as clients;
 use reeve_api::etcdserverpb::{
-    RangeRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
-    maintenance_methods as maintenance, watch_methods as watch,
+    RangeRequest, WatchProgressRequest, WatchRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
+    maintenance_methods as maintenance, watch_methods as watch, watch_request::RequestUnion,
 };
 use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// The prefix of all API paths.
 pub const API: &str = "/console/api/";
@@ -21,6 +22,9 @@ pub const API: &str = "/console/api/";
 /// client certificate even if another site makes the request. That site can set this header only after a CORS preflight, which the
 /// console never approves.
 pub const GUARD_HEADER: &str = "x-reeve-console";
+
+/// The interval between the progress requests of [`Route::Replay`].
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The methods that the console uses, by their JSON gateway routes. `READS` are always available; `WRITES` need [`Mode::Write`].
 const READS: &[(&str, &str)] = &[
@@ -68,6 +72,9 @@ pub enum Route {
     Rpc(&'static Method),
     /// `v3/clients/…`: a method that is called on every member.
     Members(&'static Method),
+    /// `replay`: a watch, to which the backend adds a [`progress_request`] at each [`PROGRESS_INTERVAL`]. Only the response to one
+    /// proves that all past events were sent. A member ignores it until then, and a browser cannot add to a request that it has sent.
+    Replay(&'static Method),
     /// `children/N`: one page of the keys and folders directly below a prefix of N bytes.
     Children(usize),
     /// `usage/N`: one page of total sizes for the folders directly below a prefix of N bytes.
@@ -91,6 +98,7 @@ impl Route {
             Some(("v3", name)) => rpc(name, mode).map(Route::Rpc),
             Some(("children", text)) => length(text).map(Route::Children),
             Some(("usage", text)) => length(text).map(Route::Usage),
+            None if path == "replay" => rpc("watch", mode).map(Route::Replay),
             None if path == "cluster" => Ok(Route::Cluster),
             _ => Err(ApiError::NotFound),
         }
@@ -100,7 +108,7 @@ impl Route {
     #[must_use]
     pub fn request(self) -> &'static Message {
         match self {
-            Route::Rpc(method) | Route::Members(method) => method.request,
+            Route::Rpc(method) | Route::Members(method) | Route::Replay(method) => method.request,
             Route::Children(_) | Route::Usage(_) => &schema::ETCDSERVERPB_RANGEREQUEST,
             Route::Cluster => &schema::ETCDSERVERPB_STATUSREQUEST,
         }
@@ -119,7 +127,7 @@ impl Route {
             RangeRequest::decode(request).map_err(|error| ApiError::Invalid(error.to_string()))
         };
         let response = match self {
-            Route::Rpc(method) => {
+            Route::Rpc(method) | Route::Replay(method) => {
                 let response = backend.call(method.path, request).await?;
                 let json = reeve_api::json::to_json(&response, method.response);
                 return json.map_err(|_| ApiError::BadResponse);
@@ -135,6 +143,13 @@ impl Route {
         };
         Ok(response.to_string().into_bytes())
     }
+}
+
+/// An encoded watch request that asks for the revision up to which all events have been sent.
+#[must_use]
+pub fn progress_request() -> Bytes {
+    let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    WatchRequest { request_union }.encode_to_vec().into()
 }
 
 fn member_json(MemberReply { name, outcome }: MemberReply, method: &Method) -> Value {

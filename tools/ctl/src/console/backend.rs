@@ -18,6 +18,7 @@ use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::Path;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
@@ -106,10 +107,10 @@ impl Caller {
     pub(super) async fn stream(
         &self,
         method: &'static str,
-        requests: Vec<Bytes>,
+        requests: Pin<Box<dyn Stream<Item = Bytes> + Send>>,
     ) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
         let client = self.client(&self.cluster.globals.endpoints)?;
-        let requests = tokio_stream::iter(requests).chain(tokio_stream::pending());
+        let requests = requests.chain(tokio_stream::pending());
         let responses = client.stream(method, requests).await.map_err(api_error)?;
         Ok(responses.map(|response| response.map_err(api_error)))
     }

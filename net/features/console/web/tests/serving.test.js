@@ -79,6 +79,11 @@ test('reevectl console browses, edits and follows etcd', { skip }, async (t) => 
   await ui.sees('two', '.code');
   await ui.follow('History');
   await ui.sees('one', '.removed');
+  // etcd ignores the first progress request, and no event of the prefix has the last revision.
+  etcd.ctl('put', 'other', '');
+  await ui.go('#/keys?prefix=/app/&tab=changes');
+  await ui.sees('1 created, 1 updated', 'tr');
+  etcd.ctl('del', 'other');
   await ui.go('#/usage');
   await ui.sees('1 key · 9 B');
   await ui.go('#/live');

@@ -1,11 +1,13 @@
 // Finding a mistake, and reverting only that.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { createServer, request } from 'node:http';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { buildSync } from 'esbuild';
 import { holdNext, open, shutDown } from './harness/browser.js';
-import { base64, enableAuth, startCluster } from './harness/cluster.js';
+import { base64, enableAuth, startCluster, until } from './harness/cluster.js';
 
 const cases = JSON.parse(readFileSync(join(import.meta.dirname, '../../../../../tools/ctl/tests/undo_cases.json'), 'utf8'));
 
@@ -210,4 +212,51 @@ test('Undo acts on the change that the page shows and names a delete, and Histor
   await member.put('/shown/key', 'unseen');
   await ui.click('Undo');
   await ui.sees(/nothing to undo.*a later write changed them \(1\)/, 'dialog');
+});
+
+/** A proxy that passes on only the first line of a stream. The test sends the rest, or ends the stream without it. */
+async function startStallingProxy(t) {
+  const stalled = [];
+  const relay = (response, outgoing) => {
+    outgoing.writeHead(response.statusCode, response.headers);
+    let text = '';
+    const readFirstLine = (chunk) => {
+      const end = (text += chunk).indexOf('\n') + 1;
+      if (!end) return;
+      response.off('data', readFirstLine).pause();
+      outgoing.write(text.slice(0, end));
+      const resume = () => outgoing.write(text.slice(end), () => response.pipe(outgoing));
+      stalled.push({ resume, end: () => outgoing.end() });
+    };
+    if (/(watch|replay)$/.test(response.req.path)) response.on('data', readFirstLine);
+    else response.pipe(outgoing);
+  };
+  const server = createServer((incoming, outgoing) => {
+    const { method, headers } = incoming;
+    const forwarded = request(member.url + incoming.url, { method, headers }, (response) => relay(response, outgoing));
+    incoming.pipe(forwarded.on('error', () => outgoing.destroy()));
+    outgoing.on('close', () => forwarded.destroy());
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  return { url: `http://127.0.0.1:${server.address().port}/console/`, next: () => until(() => stalled.shift()) };
+}
+
+test('Undo waits through a stall, and does not plan from a history that ends early', async (t) => {
+  await member.put('/stall/key', 'old');
+  await member.put('/stall/key', 'new');
+  await member.put('/unrelated', '');
+  const proxy = await startStallingProxy(t);
+  const ui = await open(t, `${proxy.url}#/keys?key=/stall/key`);
+  await ui.page.clock.install();
+  await ui.sees('new', '.code');
+  await ui.click('Undo');
+  (await proxy.next()).end();
+  await ui.sees('did not confirm that it has sent the whole history', 'dialog');
+
+  await ui.button('Retry', ui.dialog).click();
+  const stream = await proxy.next();
+  await ui.page.clock.runFor(7000);
+  stream.resume();
+  await ui.sees('new → old', 'dialog');
 });

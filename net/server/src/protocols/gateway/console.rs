@@ -7,12 +7,12 @@ use crate::protocols::console::Console;
 use crate::protocols::grpc::{Metadata, Status};
 use crate::protocols::http::{BodyStream, Request, Response};
 use crate::protocols::survey::{PeerReply, RelayedCall};
-use crate::runtime::reactor::yield_if_needed;
+use crate::runtime::reactor::{sleep, yield_if_needed};
 use bytes::{Bytes, BytesMut};
-use futures_lite::future;
+use futures_lite::{StreamExt as _, future, stream};
 use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::maintenance_methods;
-use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply, Route};
+use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply, PROGRESS_INTERVAL, Route, progress_request};
 use reeve_doctor::ClusterState;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -58,6 +58,15 @@ impl Caller<'_> {
         if let Route::Rpc(method) = route {
             let responses = self.start(method.path, Requests::Buffered(Some(message)))?;
             return Ok(response::unary(responses, method.response).await);
+        }
+        if let Route::Replay(method) = route {
+            let repeated = stream::repeat(()).then(|()| async {
+                sleep(PROGRESS_INTERVAL).await;
+                progress_request()
+            });
+            let requests = stream::iter([message, progress_request()]).chain(repeated);
+            let responses = self.start(method.path, Requests::Generated(requests.boxed_local()))?;
+            return Ok(response::stream(responses, method.response).await);
         }
         let json = route.respond(self, message).await?;
         Ok(Response::new(200, "application/json", json))

@@ -145,7 +145,7 @@ impl Gateway {
             (_, requests) => {
                 let message = match &requests {
                     Requests::Buffered(message) => message.clone(),
-                    Requests::Read(_) => None,
+                    Requests::Read(_) | Requests::Generated(_) => None,
                 };
                 let (transport, id, receiver) = GatewayCall::begin(requests);
                 receiver.list_as(&context, &message.unwrap_or_default());

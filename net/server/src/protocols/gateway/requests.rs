@@ -7,6 +7,7 @@ use crate::runtime::budget::{Reservation, UNRESERVED_BYTES};
 use crate::runtime::reactor::yield_to_requests;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::BoxedLocal;
+use futures_lite::stream;
 use reeve_api::schema::Message;
 use std::io;
 use std::task::{Context, Poll, ready};
@@ -20,6 +21,8 @@ pub(super) enum Requests {
     Buffered(Option<Bytes>),
     /// Messages that are parsed as the handler asks for them.
     Read(Box<JsonRequests>),
+    /// Messages that the server adds on the caller's behalf.
+    Generated(stream::BoxedLocal<Bytes>),
 }
 
 impl Requests {
@@ -30,6 +33,7 @@ impl Requests {
         match self {
             Requests::Buffered(message) => Poll::Ready(Ok(message.take())),
             Requests::Read(requests) => requests.poll_next(cx),
+            Requests::Generated(messages) => messages.as_mut().poll_next(cx).map(Ok),
         }
     }
 }

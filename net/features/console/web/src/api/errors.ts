@@ -28,6 +28,7 @@ const BY_MESSAGE: [RegExp, Text][] = [
   [/permission not given/, 'The range is empty. Enter an end that sorts after its start.'],
   [/too many requests|overloaded|memory limit/, 'The member is overloaded. Try again in a moment.'],
   [/not supported for learner/, 'This member is a learner. Open the console of a voting member.'],
+  [/history is incomplete/, 'The member did not confirm that it has sent the whole history. Try again.'],
   [/no leader/, 'This member has no leader. Try again in a moment, or check the Cluster page.'],
 ];
 

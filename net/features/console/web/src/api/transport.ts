@@ -14,7 +14,7 @@ export const Code = {
   Unauthenticated: 16,
 };
 
-const TIMEOUT_MS = 30_000;
+export const TIMEOUT_MS = 30_000;
 
 export class ApiError extends Error {
   constructor(

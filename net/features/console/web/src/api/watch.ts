@@ -4,13 +4,12 @@ import type { WireKeyValue } from './keys';
 import { type Range, clip, contains, keyRange, wireRange } from './ranges';
 import { readableRanges, syncSession } from './session';
 import { holdsStream } from './streams';
-import { ApiError, Code, hasCode, send } from './transport';
+import { ApiError, Code, TIMEOUT_MS, hasCode, send } from './transport';
 
 const RETRY_MS = 1000;
 
-/** etcd ignores a progress request while a watch is behind, so there only silence shows that a watch has caught up. */
+/** A silent turn ends early. That loses nothing, because the next one continues from the same cursors. */
 const TURN_SILENCE_MS = 500;
-const REPLAY_SILENCE_MS = 5000;
 
 export interface WireEvent {
   type?: 'DELETE';
@@ -43,15 +42,21 @@ export interface Observer {
 }
 
 /** The responses on a stream. It ends after `silenceMs` without data, if that is given. */
-async function* responses(requests: object[], signal: AbortSignal, silenceMs?: number): AsyncGenerator<WatchResponse> {
-  const response = await send('v3/watch', requests.map((request) => JSON.stringify(request)).join('\n'), signal);
+async function* responses(
+  route: string,
+  requests: object[],
+  signal: AbortSignal,
+  silenceMs?: number,
+): AsyncGenerator<WatchResponse> {
+  const response = await send(route, requests.map((request) => JSON.stringify(request)).join('\n'), signal);
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   const close = () => void reader?.cancel().catch(() => undefined);
-  let [partial, timer] = ['', 0];
+  const closeAfterSilence = () => (silenceMs ? setTimeout(close, silenceMs) : 0);
+  let [partial, timer] = ['', closeAfterSilence()];
   try {
     for (let chunk = await reader?.read(); chunk?.value !== undefined; chunk = await reader?.read()) {
       clearTimeout(timer);
-      if (silenceMs) timer = setTimeout(close, silenceMs);
+      timer = closeAfterSilence();
       const [first = '', ...rest] = chunk.value.split('\n');
       partial += first;
       for (const part of rest) {
@@ -90,7 +95,12 @@ async function follow(prefix: Bytes, observer: Observer, signal: AbortSignal): P
   const isTurn = !holdsStream.value;
   let [present, created] = [0, 0];
 
-  for await (const response of responses([...creates, { progress_request: {} }], signal, isTurn ? TURN_SILENCE_MS : 0)) {
+  for await (const response of responses(
+    'v3/watch',
+    [...creates, { progress_request: {} }],
+    signal,
+    isTurn ? TURN_SILENCE_MS : 0,
+  )) {
     const revision = Number(response.header?.revision);
     const cursor = cursors[Number(response.watch_id) - 1];
     if (cursor && response.compact_revision) {
@@ -137,7 +147,10 @@ export async function watchPrefix(prefix: Bytes, observer: Observer, signal: Abo
   }
 }
 
-/** Delivers the events of the revisions `first` to `last`, oldest first. If some are compacted, it stops and returns the compact revision. */
+/**
+ * Delivers the events of the revisions `first` to `last`, oldest first. If some are compacted, it stops and returns the compact revision.
+ * It fails unless the member proves that the events are complete.
+ */
 export async function replay(
   range: Range,
   first: number,
@@ -146,14 +159,15 @@ export async function replay(
   signal: AbortSignal,
 ) {
   if (first > last) return undefined;
-  const requests = [{ create_request: { ...wireRange(range), start_revision: first } }, { progress_request: {} }];
-  for await (const response of responses(requests, signal, REPLAY_SILENCE_MS)) {
+  const request = { create_request: { ...wireRange(range), start_revision: first } };
+  for await (const response of responses('replay', [request], signal, TIMEOUT_MS)) {
     if (response.compact_revision) return Number(response.compact_revision);
     const events = response.events ?? [];
     events.filter(({ kv }) => Number(kv.mod_revision) <= last).forEach(onEvent);
-    if (Number(events.at(-1)?.kv.mod_revision) >= last || isProgress(response)) break;
+    const reached = isProgress(response) ? response.header?.revision : events.at(-1)?.kv.mod_revision;
+    if (Number(reached) >= last) return undefined;
   }
-  return undefined;
+  throw new ApiError(Code.Unavailable, 'the history is incomplete');
 }
 
 /** The uncompacted events of a key before the revision `until`, oldest first. Returns whether earlier ones may have been compacted. */

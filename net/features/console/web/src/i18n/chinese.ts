@@ -328,6 +328,7 @@ export const chinese = {
   'The lease has expired or has been revoked. Use a new TTL.': '租约已过期或已被撤销。请使用新的 TTL。',
   'The lease of this key has ended, which deleted the key. Nothing was changed.':
     '此键的租约已结束，键已随之删除。未做任何更改。',
+  'The member did not confirm that it has sent the whole history. Try again.': '该成员未确认已发送完整的历史。请重试。',
   'The link of reevectl console works once. Run the command again for a new one.':
     'reevectl console 的链接只能使用一次。请重新运行该命令以获取新链接。',
   'The member is overloaded. Try again in a moment.': '该成员负载过高。请稍后重试。',
