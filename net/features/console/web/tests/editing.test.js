@@ -251,3 +251,13 @@ test('undo reverts the change that the history shows, and explains what it canno
   await ui.field('Go back to this time').fill('2001-01-01T00:01');
   await ui.sees('differs from yours by 3600 s', 'dialog');
 });
+
+test('two long lists of keys do not cover the buttons of the delete dialog', async (t) => {
+  await member.fill(60, (index) => [`/team${index % 2 ? 's' : ''}/${index}`, '']);
+  const ui = await open(t, `${member.console}#/keys?prefix=/team`);
+  await ui.click('Delete');
+  await ui.sees('outside the folder will be deleted too (30)', 'dialog');
+  for (const action of ['Cancel', 'Delete 60 keys']) assert.ok(await ui.isOnScreen(ui.button(action)), action);
+  await ui.submit('Delete 60 keys');
+  assert.equal(await count('/teams'), 0);
+});

@@ -185,9 +185,9 @@ export function Dialog(props: DialogProps) {
     <Modal class={wide ? 'wide' : ''} aria-label={title} onEscape={() => leave(hasDraft ?? hasInput)} onKeyDown={onKeyDown}>
       <form ref={form} onSubmit={submit}>
         <h2>{title}</h2>
-        <fieldset class="dialog-body" disabled={isBusy && hasDraft === undefined} onInput={onInput}>
-          {children}
-        </fieldset>
+        <div class="dialog-body" onInput={onInput}>
+          <fieldset disabled={isBusy && hasDraft === undefined}>{children}</fieldset>
+        </div>
         {status}
         {error && <Notice tone="bad">{error}</Notice>}
         {asksToDiscard ? (
