@@ -36,6 +36,22 @@ test('history shows a line feed at the end, and continues past a delete', async 
   assert.deepEqual(await ui.texts('.history .badge'), ['Deleted', 'v1', 'Deleted', 'v2']);
 });
 
+test('history shows and restores a version that is older than the compaction', async (t) => {
+  await member.put('/kept', 'first');
+  const old = await member.put('/kept', 'second');
+  await member.call('kv/compaction', { revision: await member.put('/other', '') });
+  const ui = await open(t, `${member.console}#/keys?key=/kept&tab=history`);
+  await ui.sees('second', '.added');
+  await ui.sees('The previous version has been compacted');
+
+  await member.put('/kept', 'third');
+  await ui.click('Restore this version');
+  await ui.submit('Restore 1 key');
+  assert.equal(await member.text('/kept'), 'second');
+  await ui.go(`#/keys?key=/kept&tab=history&revision=${old - 1}`);
+  await ui.sees('This revision has been compacted');
+});
+
 test('usage follows Refresh, and shows the prefixes with the most keys', async (t) => {
   await member.fill(25, (index) => [`/u/big-${index}/a`, 'x'.repeat(10_000)]);
   await member.fill(300, (index) => [`/u/many/${index}`, '']);

@@ -1,7 +1,9 @@
 // The versions of a key, across its deletions.
 import type { Bytes } from '../values/bytes';
-import { getKey, getPrevious } from './keys';
-import { replayKey } from './watch';
+import { currentRevision, getKey, getPrevious } from './keys';
+import { keyRange } from './ranges';
+import { Code, hasCode } from './transport';
+import { replay, replayKey } from './watch';
 
 export interface Version {
   modified: number;
@@ -13,6 +15,20 @@ export interface History {
   /** Newest first. */
   versions: Version[];
   end: 'created' | 'compacted' | 'more';
+}
+
+/** The key at a revision, and the revision at which that can be read. A compaction keeps each key's last version, but not its revision. */
+export async function getVersion(key: Bytes, revision: number, signal: AbortSignal) {
+  try {
+    return { kv: await getKey(key, { revision }), readAt: revision };
+  } catch (error) {
+    if (!hasCode(error, Code.OutOfRange) || !/compacted/.test((error as Error).message)) throw error;
+    // Only a canceled watch reports the compact revision.
+    const readAt = await replay(keyRange(key), revision, revision, () => undefined, signal);
+    const kv = readAt && (await getKey(key, { revision: readAt }));
+    if (!kv || kv.modified > revision) throw error;
+    return { kv, readAt };
+  }
 }
 
 /** Up to `limit` versions since the key was last created. */
@@ -35,7 +51,7 @@ export async function getEarlierHistory(key: Bytes, until: number, limit: number
   let hasMore = false;
   const isCompacted = await replayKey(
     key,
-    until,
+    until < Infinity ? until : (await currentRevision(keyRange(key))) + 1,
     ({ kv }) => {
       versions.unshift({ modified: Number(kv.mod_revision), version: Number(kv.version ?? 0) });
       if (versions.splice(limit).length) hasMore = true;

@@ -1,7 +1,7 @@
 // The revisions of a key, each with its diff against the one before.
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { explain } from '../../api/errors';
-import { type History as Versions, getEarlierHistory, getHistory } from '../../api/history';
+import { type History as Versions, getEarlierHistory, getHistory, getVersion } from '../../api/history';
 import { getKey, getPrevious } from '../../api/keys';
 import { Code, hasCode } from '../../api/transport';
 import { revisionTimes } from '../../api/journal';
@@ -22,22 +22,22 @@ import { Masked } from './value';
 
 const PAGE_VERSIONS = 20;
 
-async function loadChange(key: Bytes, revision: number) {
-  const after = await getKey(key, { revision });
+async function loadChange(key: Bytes, revision: number, signal: AbortSignal) {
+  const { kv: after, readAt } = await getVersion(key, revision, signal);
   const beforeDelete = () =>
     getKey(key, { revision: revision - 1 }).catch((error: unknown) => {
       if (!hasCode(error, Code.OutOfRange)) throw error;
       return undefined;
     });
   const before = await (after ? getPrevious(after) : beforeDelete());
-  return { before, after, secret: [before, after].some((kv) => kv && isSecret(key, kv.value)) };
+  return { before, after, readAt, secret: [before, after].some((kv) => kv && isSecret(key, kv.value)) };
 }
 
 function Change({ name, revision, current, isRevealed }: HistoryProps & { revision: number }) {
-  const loaded = useLoad(revision, () => loadChange(name, revision));
+  const loaded = useLoad(revision, (_: unknown, signal: AbortSignal) => loadChange(name, revision, signal));
   const restore = () => {
     const title = t('Restore the version of revision {revision}', { revision });
-    openDialog(<Undo range={keyRange(name)} given={{ revision: `${revision}` }} title={title} />);
+    openDialog(<Undo range={keyRange(name)} given={{ revision: `${loaded.data?.readAt}` }} title={title} />);
   };
   const isRestorable = loaded.data?.after && revision !== current && mayWrite(keyRange(name));
   return (
