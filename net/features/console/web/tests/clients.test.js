@@ -57,4 +57,20 @@ test('a client of another member is found by its key, limited and closed, and it
   await ui.click('Lift limit');
   await ui.submit('Lift limit');
   await second.put('/app/a', 'admitted');
+
+  // A member forgets its tokens when it restarts. The page logs in again, or asks for the password if a reload has dropped it.
+  const reloaded = await open(t, `${first.console}#/leases`);
+  await reloaded.logIn('root');
+  await reloaded.sees('No leases');
+  await reloaded.page.reload();
+  await ui.follow('Leases');
+  await second.process.kill('SIGTERM');
+  await second.start();
+  await until(() => second.call('auth/authenticate', { name: 'alice', password: 'alice-password' }).catch(() => false));
+  await ui.follow('Clients');
+  await ui.sees('m2', 'tr');
+  await reloaded.follow('Clients');
+  await reloaded.click('Sign in again');
+  await reloaded.logIn('root');
+  await reloaded.sees('m2', 'tr');
 });

@@ -1,5 +1,6 @@
 // The Clients service. The console calls it on every member.
-import { call } from './transport';
+import { health } from './session';
+import { call, isTokenRefusal, renewToken } from './transport';
 
 /** Exactly one field is set. */
 export interface Selector {
@@ -56,8 +57,23 @@ export interface Reply<T> {
   error?: string;
 }
 
-export const callMembers = async <T>(method: string, request: object, signal?: AbortSignal) =>
-  (await call<{ members: Reply<T>[] }>(`v3/clients/${method}`, request, signal)).members;
+/** Whether a member has refused even a new token. More logins would then not help. */
+let isRenewalFutile = false;
+
+/** Each member expires a token by itself, and forgets it in a restart. So another member can refuse one that this member accepts. */
+export async function callMembers<T>(method: string, request: object, signal?: AbortSignal) {
+  const attempt = async () => (await call<{ members: Reply<T>[] }>(`v3/clients/${method}`, request, signal)).members;
+  const isRefused = (replies: Reply<T>[]) => replies.some(({ error }) => isTokenRefusal(error));
+  const replies = await attempt();
+  isRenewalFutile &&= isRefused(replies);
+
+  // A login needs a quorum, and this call does not.
+  const mayRenew = isRefused(replies) && !isRenewalFutile && health.value.state === 'connected';
+  if (!mayRenew || !(await renewToken().catch(() => false))) return replies;
+  const repeated = await attempt();
+  isRenewalFutile = isRefused(repeated);
+  return repeated;
+}
 
 /** Counts the connections of a client on all members, and names their users. */
 export async function countConnections(client: Selector) {

@@ -16,6 +16,8 @@ export const Code = {
 
 export const TIMEOUT_MS = 30_000;
 
+export const isTokenRefusal = (message = '') => /revision of auth store is old|invalid auth token/.test(message);
+
 export class ApiError extends Error {
   constructor(
     readonly code: number,
@@ -25,10 +27,7 @@ export class ApiError extends Error {
   }
 
   get needsLogin() {
-    return (
-      this.code === Code.Unauthenticated ||
-      /user name is empty|revision of auth store is old|invalid auth token/.test(this.message)
-    );
+    return this.code === Code.Unauthenticated || /user name is empty/.test(this.message) || isTokenRefusal(this.message);
   }
 
   get isDisconnected() {
@@ -79,9 +78,19 @@ async function authenticate(name: string, secret: string) {
   return ((await response.json()) as { token: string }).token;
 }
 
-async function renew(name: string, secret: string) {
-  const token = await authenticate(name, secret);
-  if (loggedInUser() === name) sessionStorage.setItem('token', token);
+/** Logs in again. Returns false if the page does not have the password. */
+export async function renewToken() {
+  const name = loggedInUser();
+  if (name === undefined || password === undefined) return false;
+  const store = (token: string) => void (loggedInUser() === name && sessionStorage.setItem('token', token));
+  renewal ??= authenticate(name, password)
+    .then(store)
+    .finally(() => (renewal = undefined));
+  await renewal.catch((failure: ApiError) => {
+    if (failure.isDisconnected) throw failure;
+    password = undefined;
+  });
+  return true;
 }
 
 export async function logIn(name: string, secret: string) {
@@ -137,17 +146,9 @@ export async function send(route: string, body: string, signal?: AbortSignal, ma
     if (!(error instanceof ApiError && error.needsLogin)) throw error;
     // The user has signed in or out, or another request has renewed the token, while this one was on its way.
     if (token !== sessionStorage.getItem('token')) return send(route, body, signal, mayRenew);
-    const name = loggedInUser();
-    if (!mayRenew || name === undefined || password === undefined) {
-      loginRequired.set(true);
-      throw error;
-    }
-    renewal ??= renew(name, password).finally(() => (renewal = undefined));
-    await renewal.catch((failure: ApiError) => {
-      if (failure.isDisconnected) throw failure;
-      password = undefined;
-    });
-    return send(route, body, signal, false);
+    if (mayRenew && (await renewToken())) return send(route, body, signal, false);
+    loginRequired.set(true);
+    throw error;
   }
 }
 

@@ -54,8 +54,8 @@ export class Process {
     });
   }
 
-  async kill() {
-    this.child.kill('SIGKILL');
+  async kill(signal = 'SIGKILL') {
+    this.child.kill(signal);
     await this.closed;
   }
 }

@@ -1,7 +1,8 @@
 // How the Clients view shows names, ranges and members. Every name comes from a client, so its hidden characters are escaped.
 import type { Reply, Selector } from '../../api/clients';
+import { isTokenRefusal, loggedInUser, loginRequired } from '../../api/transport';
 import { t } from '../../i18n';
-import { KeyText } from '../../ui/controls';
+import { Button, KeyText } from '../../ui/controls';
 import { link } from '../../ui/router';
 import { Notice } from '../../ui/states';
 import { fromText, visible } from '../../values/bytes';
@@ -50,5 +51,11 @@ export const Missed = ({ replies }: { replies: Reply<unknown>[] }) => (
     {missedText(replies).map((text) => (
       <Notice tone="warn">{text}</Notice>
     ))}
+    {loggedInUser() !== undefined && replies.some(({ error }) => isTokenRefusal(error)) && (
+      <Notice>
+        {t('Your session has ended on some members.')}
+        <Button label={t('Sign in again')} onClick={() => loginRequired.set(true)} />
+      </Notice>
+    )}
   </>
 );
