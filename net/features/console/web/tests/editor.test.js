@@ -144,3 +144,22 @@ test('a key whose lease has ended comes back only with a TTL', async (t) => {
   await ui.submit('Create again', { 'TTL in seconds': '800' });
   assert.equal((await member.call('lease/timetolive', { ID: (await member.get('/leased')).lease })).grantedTTL, '800');
 });
+
+test('New key stores what it shows: pasted base64, no lease without a TTL, and the line ends of its diff', async (t) => {
+  await member.put('/shown', '{\r\n  "a": 1\r\n}', (await member.call('lease/grant', { TTL: 700 })).ID);
+  const ui = await open(t, member.console);
+  const value = '{\n  "a": 2\n}';
+  await ui.click('New key');
+  await ui.attempt('Save', { Key: '/shown', Value: base64(value), 'Edit as': { option: 'Base64' } });
+  await ui.sees('"a": 2', 'dialog .added');
+  await ui.sees('{␍', 'dialog .removed');
+  await ui.review();
+  await ui.submit('Overwrite');
+  assert.deepEqual([await member.text('/shown'), (await member.get('/shown')).lease], [value, undefined]);
+
+  await ui.click('Edit');
+  await ui.field('Value').fill('word');
+  for (const label of ['Base64', 'Text']) await ui.field('Edit as').selectOption({ label });
+  await ui.submit('Save');
+  assert.equal(await member.text('/shown'), 'word');
+});

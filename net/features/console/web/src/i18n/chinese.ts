@@ -425,6 +425,7 @@ export const chinese = {
   Write: '写',
   'Writes are counted while this page is open.': '仅统计此页面打开期间的写入。',
   Writes: '写入',
+  'Your input is read as Base64, and the decoded bytes are stored.': '你的输入将按 Base64 解码，存储的是解码后的字节。',
   'Your roles do not allow this. Ask an administrator for access.': '你的角色无权执行此操作。请向管理员申请权限。',
   'Your session has ended on some members.': '你的会话在部分成员上已结束。',
   'Your session has ended. Sign in to continue.': '会话已结束。请登录以继续。',

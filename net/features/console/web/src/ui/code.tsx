@@ -6,7 +6,7 @@ import Prism from 'prismjs/components/prism-core';
 import 'prismjs/components/prism-json';
 import 'prismjs/components/prism-yaml';
 import { t } from '../i18n';
-import type { Bytes } from '../values/bytes';
+import { type Bytes, plainText } from '../values/bytes';
 import { type Format, diffText, hexDump, renderText } from '../values/formats';
 import { type Schema, loadSchema, readEnvelope } from '../values/kubernetes';
 import { Button } from './controls';
@@ -88,9 +88,11 @@ const LINE_CLASSES: Record<string, string> = { '+': 'added', '-': 'removed', '@'
 function DiffLines({ before, after, schema }: { before: Bytes; after: Bytes; schema: Schema }) {
   const [limit, setLimit] = useState(PAGE_LINES / 4);
   const lines = useMemo(() => {
+    // Formatting replaces the line ends, and can hide another change of white space.
+    const unformatted = () => diffLines(before, after, (value) => renderText(value, 'text'));
+    if ([before, after].some((value) => plainText(value)?.includes('\r'))) return unformatted();
     const formatted = diffLines(before, after, (value) => diffText(value, schema));
-    // Formatting can hide a change of white space.
-    return formatted?.length === 0 ? diffLines(before, after, (value) => renderText(value, 'text')) : formatted;
+    return formatted?.length === 0 ? unformatted() : formatted;
   }, [before, after]);
   if (!lines) return <Notice>{t('The values differ too much to compute a diff.')}</Notice>;
   if (!lines.length)

@@ -8,6 +8,8 @@ export type Encoding = 'text' | 'crlf' | 'escaped' | 'base64';
 export interface Draft {
   encoding: Encoding;
   text: string;
+  /** The user has changed the text since it was last converted. */
+  isTyped?: boolean;
 }
 
 const escapeLine = (line: Bytes) => line.split('\t').map(escapeBytes).join('\t');
@@ -38,6 +40,12 @@ export function fromDraft({ encoding, text }: Draft): Bytes | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** The same text as base64, if the user has entered valid base64 before choosing that encoding. */
+export function asTypedBase64({ text, isTyped }: Draft): Draft | undefined {
+  const draft: Draft = { encoding: 'base64', text };
+  return isTyped && /^[^ \t]+$/.test(text.trim()) && fromDraft(draft) !== undefined ? draft : undefined;
 }
 
 export const invalidBase64 = () => t('The value is not valid base64. Correct it, or clear it and choose another encoding.');

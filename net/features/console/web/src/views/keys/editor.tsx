@@ -12,7 +12,7 @@ import { useLoad } from '../../ui/load';
 import { link, navigate } from '../../ui/router';
 import { Notice } from '../../ui/states';
 import { type Bytes, escapeBytes, unescapeBytes } from '../../values/bytes';
-import { type Draft, type Encoding, fromDraft, invalidBase64, openDraft, toDraft } from '../../values/draft';
+import { type Draft, type Encoding, asTypedBase64, fromDraft, invalidBase64, openDraft, toDraft } from '../../values/draft';
 import { isSecret } from '../../values/kubernetes';
 
 export function conflictText({ cause, current }: Omit<Conflict, 'key'>): string {
@@ -54,8 +54,15 @@ function ConflictView({ conflict, mine, isRevealed }: { conflict: Conflict; mine
 }
 
 function EncodingSelect({ draft, onDraft }: { draft: Draft; onDraft: (draft: Draft) => void }) {
-  const [note, setNote] = useState<{ about: Draft; text: string }>();
+  const [note, setNote] = useState<{ about: Draft; text: string; previous?: Draft }>();
   const convert = (encoding: string) => {
+    if (note?.about === draft && note.previous?.encoding === encoding) return onDraft(note.previous);
+    const pasted = encoding === 'base64' && asTypedBase64(draft);
+    if (pasted) {
+      setNote({ about: pasted, text: t('Your input is read as Base64, and the decoded bytes are stored.'), previous: draft });
+      return onDraft(pasted);
+    }
+
     const value = fromDraft(draft);
     if (value === undefined) return setNote({ about: draft, text: invalidBase64() });
     const converted = toDraft(value, encoding as Encoding);
@@ -107,7 +114,8 @@ export function Editor({ kv, folder = '' }: { kv?: KeyValue; folder?: Bytes }) {
     if (value === undefined) throw new Error(invalidBase64());
     // Overwriting is a compare-and-swap too, against the revision that the conflict showed.
     const base = conflict ? conflict.current : opened.base;
-    const change = { key, value, lease: (base ?? opened.base)?.lease, ttl: Number(ttl) };
+    // Where the dialog has a TTL field, that alone decides the lease.
+    const change = { key, value, lease: hasTtl ? undefined : (base ?? opened.base)?.lease, ttl: Number(ttl) };
     setSaving(true);
     const result = await saveChange(base, change, signal).finally(() => setSaving(false));
     setConflict(result.conflict);
@@ -154,7 +162,7 @@ export function Editor({ kv, folder = '' }: { kv?: KeyValue; folder?: Bytes }) {
           rows={conflict ? 6 : 14}
           spellcheck={false}
           value={draft.text}
-          onInput={(event) => setDraft({ ...draft, text: event.currentTarget.value })}
+          onInput={(event) => setDraft({ ...draft, text: event.currentTarget.value, isTyped: true })}
         />
       </div>
       <div class="field-row">
