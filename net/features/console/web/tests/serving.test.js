@@ -94,3 +94,19 @@ test('reevectl console browses, edits and follows etcd', { skip }, async (t) => 
   await ui.sees(/m1.*Leader.*etcd 3\./, 'tr');
   await ui.sees('there is one voter');
 });
+
+test('the page shows why its requests are refused', async (t) => {
+  const [member] = await startCluster();
+  const ui = await open(t, member.console);
+  await ui.sees('The store is empty');
+  for (const [status, contentType, body, shown = body] of [
+    [421, 'text/plain; charset=utf-8', 'This server refuses the Host "db.example".'],
+    [403, 'text/plain; charset=utf-8', 'This server refuses requests from web pages of other origins.'],
+    [403, 'text/html', '<h1>A proxy</h1>', 'HTTP 403'],
+    [502, 'text/html', '<h1>A proxy</h1>', 'The cluster did not respond'],
+  ]) {
+    await ui.page.route('**/api/**', (route) => route.fulfill({ status, contentType, body }));
+    await ui.page.reload();
+    await ui.sees(shown, '.empty p');
+  }
+});

@@ -1,7 +1,7 @@
 // Turns an error into its cause and the next step, in the page's language.
 import { type Text, t } from '../i18n';
 import { visible } from '../values/bytes';
-import { ApiError, Code } from './transport';
+import { ApiError, Code, PageRefusal } from './transport';
 
 /** etcd's API identifies most errors only by their text. The first match counts. */
 const BY_MESSAGE: [RegExp, Text][] = [
@@ -34,6 +34,7 @@ const BY_MESSAGE: [RegExp, Text][] = [
 
 export function explain(error: unknown): string {
   if (!(error instanceof ApiError)) return visible((error as Error).message);
+  if (error instanceof PageRefusal) return visible(error.message);
 
   const known = BY_MESSAGE.find(([pattern]) => pattern.test(error.message));
   if (known) return t(known[1]);

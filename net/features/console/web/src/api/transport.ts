@@ -40,6 +40,13 @@ export class ApiError extends Error {
   }
 }
 
+/** The server, or a proxy before it, does not accept requests from this page. The cluster has not seen the request. */
+export class PageRefusal extends ApiError {
+  constructor(message: string) {
+    super(Code.Invalid, message);
+  }
+}
+
 export const hasCode = (error: unknown, code: number) => error instanceof ApiError && error.code === code;
 
 /** Whether the cluster wants a login that the page cannot supply by itself. */
@@ -130,10 +137,19 @@ async function post(route: string, body: string, token: string | null, signal?: 
     throw interruption(error, signal);
   });
   if (response.ok) return response;
+  throw await failureOf(response);
+}
+
+async function failureOf(response: Response) {
   type Failure = { code?: number; message?: string; error?: Failure };
-  const json = (await response.json().catch(() => ({}))) as Failure;
-  const { code = Code.Unavailable, message = `HTTP ${response.status}` } = json.error ?? json;
-  throw new ApiError(code, message);
+  const isText = response.headers.get('content-type')?.startsWith('text/plain');
+  const body = isText ? response.text().then((message) => ({ message })) : response.json();
+  const failure = (await body.catch(() => ({}))) as Failure;
+  const { code, message = `HTTP ${response.status} ${response.statusText}` } = failure.error ?? failure;
+
+  // Errors of the cluster have a gRPC code.
+  const isRefusal = code === undefined ? response.status < 500 : /console's own page/.test(message);
+  return isRefusal ? new PageRefusal(message.trim()) : new ApiError(code ?? Code.Unavailable, message);
 }
 
 /** Sends a request, and repeats it once with a new token if the old one has expired. */
