@@ -17,7 +17,9 @@ use hyper::server::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reeve_api::schema::Message;
-use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, PROGRESS_INTERVAL, ROOT, Route, progress_request};
+use reeve_console::{
+    API, ApiError, GUARD_HEADER, HEADERS, Mode, PROGRESS_INTERVAL, ROOT, Route, progress_request,
+};
 use std::convert::Infallible;
 use std::iter::repeat_with;
 use std::net::Ipv4Addr;
@@ -163,7 +165,10 @@ impl Server {
             Route::Replay(method) => {
                 let repeated = tokio_stream::iter(repeat_with(progress_request));
                 let create = tokio_stream::once(parse(&body)?);
-                (method, Box::pin(create.chain(repeated.throttle(PROGRESS_INTERVAL))))
+                (
+                    method,
+                    Box::pin(create.chain(repeated.throttle(PROGRESS_INTERVAL))),
+                )
             }
             _ => return route.respond(&caller, parse(&body)?).await.map(full_body),
         };

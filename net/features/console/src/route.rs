@@ -7,8 +7,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::clientspb::clients_methods as clients;
 use reeve_api::etcdserverpb::{
-    RangeRequest, WatchProgressRequest, WatchRequest, auth_methods as auth, kv_methods as kv, lease_methods as lease,
-    maintenance_methods as maintenance, watch_methods as watch, watch_request::RequestUnion,
+    RangeRequest, WatchProgressRequest, WatchRequest, auth_methods as auth, kv_methods as kv,
+    lease_methods as lease, maintenance_methods as maintenance, watch_methods as watch,
+    watch_request::RequestUnion,
 };
 use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};

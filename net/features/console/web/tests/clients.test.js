@@ -36,6 +36,9 @@ test('a client of another member is found by its key, limited and closed, and it
   await ui.sees('Users: 1. alice', 'dialog');
   await ui.submit('Set limit', { 'Requests per second': '0' });
   await ui.sees('User name alicem20/s', '[aria-label="Limits in force"] tr');
+  await ui.click('Limit');
+  await ui.submit('Replace limit', { 'Bytes per second': '5000' });
+  await ui.sees('alicem20/s5 kB', '[aria-label="Limits in force"] tr');
   const put = {
     method: 'POST',
     headers: { authorization: second.token, 'grpc-timeout': '2S' },
@@ -73,4 +76,36 @@ test('a client of another member is found by its key, limited and closed, and it
   await reloaded.click('Sign in again');
   await reloaded.logIn('root');
   await reloaded.sees('m2', 'tr');
+
+  await second.process.kill();
+  await reloaded.click('Sign out');
+  await reloaded.attempt('Sign in', { 'User name': 'root', Password: 'root-password' });
+  await reloaded.sees('cannot reach a quorum');
+});
+
+test('a limit on the console itself needs a confirmation, is named as the cause, and can be lifted', async (t) => {
+  const [member] = await startCluster({ flags: ['--console=write'] });
+  const ui = await open(t, `${member.console}#/clients?address=127.0.0.2`);
+  await ui.click('Limit');
+  await ui.field('Requests per second').waitFor();
+  assert.doesNotMatch(await ui.text('dialog'), /this console/);
+  await ui.submit('Cancel');
+
+  // A request that waits only briefly is served.
+  member.ctl('client', 'limit', '--address=127.0.0.1', '--requests=2');
+  await ui.follow('Keys');
+  await ui.sees('The store is empty');
+
+  await ui.go('#/clients?address=127.0.0.1');
+  await ui.click('Limit');
+  await ui.sees('seems to include this console', 'dialog');
+  await ui.review();
+  await ui.submit('Replace limit', { 'Requests per second': '0' });
+  await ui.follow('Keys');
+  await ui.sees(/A limit applies to this console.*limited to 0 requests/, '.page');
+  await ui.follow('Clients');
+  await ui.click('Lift limit');
+  await ui.submit('Lift limit');
+  await ui.follow('Keys');
+  await ui.sees('The store is empty');
 });

@@ -12,7 +12,10 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::{StreamExt as _, future, stream};
 use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::maintenance_methods;
-use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply, PROGRESS_INTERVAL, Route, progress_request};
+use reeve_console::{
+    ApiError, Backend, GUARD_HEADER, MAX_PAGE_BYTES, MemberReply, PROGRESS_INTERVAL, Route,
+    progress_request,
+};
 use reeve_doctor::ClusterState;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -73,9 +76,9 @@ impl Caller<'_> {
     }
 
     fn start(&self, path: &str, requests: Requests) -> Result<ResponseReceiver, Status> {
-        let token = self.request.header("authorization");
-        let token = token.map(|token| ("authorization".to_owned(), token.into()));
-        let metadata = Metadata::of_fields(token.into_iter().collect());
+        let field = |name: &str| Some((name.to_owned(), self.request.header(name)?.into()));
+        let fields = ["authorization", "user-agent", GUARD_HEADER].map(field);
+        let metadata = Metadata::of_fields(fields.into_iter().flatten().collect());
         let connection = Rc::clone(&self.gateway.connection);
         self.gateway
             .start(path, metadata, connection, None, requests)

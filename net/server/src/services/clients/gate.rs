@@ -19,6 +19,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::health::health_methods;
 use reeve_api::journalpb::journal_methods;
+use reeve_console::GUARD_HEADER;
 use reeve_platform::log::Level;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +28,9 @@ use std::time::{Duration, Instant};
 /// A request is refused a fifth of its time before its deadline, but at most this long. The client then learns that it was not
 /// executed, and why, instead of timing out.
 const MAX_DEADLINE_MARGIN: Duration = Duration::from_millis(500);
+
+/// A browser has only six connections to a member. Requests that wait on them would keep the console from lifting the limit.
+const MAX_CONSOLE_WAIT: Duration = Duration::from_secs(3);
 
 /// A connection may have 250 requests open that are not gRPC.
 const MAX_LIMITED_HTTP_CALLS: u32 = 125;
@@ -269,6 +273,8 @@ impl Clients {
             let remaining = deadline.saturating_duration_since(Instant::now());
             deadline.checked_sub(MAX_DEADLINE_MARGIN.min(remaining / 5))
         });
+        let is_console = context.metadata().get_bytes(GUARD_HEADER).is_some();
+        let give_up_at = give_up_at.or(is_console.then(|| Instant::now() + MAX_CONSOLE_WAIT));
 
         let mut passes = Vec::new();
         for limit in limits {

@@ -1,6 +1,11 @@
 // The Clients service. The console calls it on every member.
-import { health } from './session';
-import { call, isTokenRefusal, renewToken } from './transport';
+import { health, session } from './session';
+import { call, isServedByCtl, isTokenRefusal, renewToken } from './transport';
+
+const MAX_LISTED = 10_000;
+
+/** `reevectl console` has the user agent of its gRPC library. */
+const CTL_AGENT = 'tonic/';
 
 /** Exactly one field is set. */
 export interface Selector {
@@ -80,4 +85,22 @@ export async function countConnections(client: Selector) {
   const replies = await callMembers<{ connections?: string; users?: string[] }>('close', { client, dry_run: true });
   const connections = replies.reduce((sum, { response }) => sum + Number(response?.connections ?? 0), 0);
   return { connections, users: [...new Set(replies.flatMap(({ response }) => response?.users ?? []))].sort(), replies };
+}
+
+export const listLimits = (signal?: AbortSignal) => callMembers<{ limits?: Limit[] }>('limits', {}, signal);
+
+export async function findLimit({ address, user, common_name }: Selector) {
+  const limits = (await listLimits()).flatMap(({ response }) => response?.limits ?? []);
+  return (
+    limits.find(({ client }) => client.address === address && client.user === user && client.common_name === common_name) ?? null
+  );
+}
+
+/** Whether the client seems to include this page. The page cannot know its own address, so it looks for its user agent. */
+export async function includesConsole(client: Selector) {
+  if (client.user !== undefined) return client.user === session.value.user;
+  const replies = await callMembers<List>('list', { client, milliseconds: 1, limit: MAX_LISTED });
+  const isOwn = (agent?: string) =>
+    agent && (isServedByCtl() ? agent.startsWith(CTL_AGENT) : navigator.userAgent.startsWith(agent));
+  return replies.some(({ response }) => response?.connections?.some(({ user_agent }) => isOwn(user_agent)));
 }

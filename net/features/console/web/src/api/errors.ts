@@ -35,6 +35,11 @@ const BY_MESSAGE: [RegExp, Text][] = [
 export function explain(error: unknown): string {
   if (!(error instanceof ApiError)) return visible((error as Error).message);
   if (error instanceof PageRefusal) return visible(error.message);
+  if (error.isLimited) {
+    return t('A limit applies to this console. An administrator can lift it under Clients. ({reason})', {
+      reason: visible(error.message),
+    });
+  }
 
   const known = BY_MESSAGE.find(([pattern]) => pattern.test(error.message));
   if (known) return t(known[1]);

@@ -30,8 +30,13 @@ export class ApiError extends Error {
     return this.code === Code.Unauthenticated || /user name is empty/.test(this.message) || isTokenRefusal(this.message);
   }
 
+  /** A limit on clients has refused the request. It has the code of an outage, so that clients retry. */
+  get isLimited() {
+    return /not executed: .* is limited to/.test(this.message);
+  }
+
   get isDisconnected() {
-    return this.code === Code.Unavailable || this.code === Code.Timeout;
+    return (this.code === Code.Unavailable || this.code === Code.Timeout) && !this.isLimited;
   }
 
   /** Whether a write that ended with this error may have been applied. */
@@ -124,6 +129,8 @@ export async function redeemLink() {
   const response = await fetch('api/session', { method: 'POST', headers: { 'x-reeve-console': token } });
   if (response.ok) localStorage.setItem('session', ((await response.json()) as { session: string }).session);
 }
+
+export const isServedByCtl = () => localStorage.getItem('session') !== null;
 
 function interruption(error: Error, signal?: AbortSignal) {
   const isStopped = signal?.aborted && (signal.reason as Error).name === 'AbortError';

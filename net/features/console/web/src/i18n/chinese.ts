@@ -6,6 +6,8 @@ export const chinese = {
   '1 key': '1 个键',
   'A key with this name already exists. Choose another name, or overwrite it.': '已存在同名的键。请换一个名称，或将其覆盖。',
   'A lease deletes its keys when it expires.': '租约到期时会删除其关联的键。',
+  'A limit applies to this console. An administrator can lift it under Clients. ({reason})':
+    '此控制台受到了限制。管理员可在“客户端”页面解除。（{reason}）',
   Access: '权限',
   Address: '地址',
   Age: '时长',
@@ -146,6 +148,7 @@ export const chinese = {
   'Lift this limit?': '解除此限制？',
   Limit: '限制',
   'Limit this client': '限制此客户端',
+  'Limit this console too': '同时限制此控制台',
   'Limits in force': '生效中的限制',
   'Line {line}: {error}. Correct the file, and choose it again.': '第 {line} 行：{error}。请更正文件后重新选择。',
   Live: '实时',
@@ -227,6 +230,7 @@ export const chinese = {
   Remaining: '剩余时间',
   'Remove TTL': '移除 TTL',
   'Renews the lease': '续约的租约',
+  'Replace limit': '替换限制',
   'Replace the stored value': '替换已存储的值',
   'Request failed': '请求失败',
   'Request latency': '请求延迟',
@@ -361,6 +365,8 @@ export const chinese = {
   'These keys will be written, replacing their values': '将写入以下键并替换其现有值',
   'This also deletes {keys}, which Undo cannot restore.': '这将同时删除 {keys}，且无法通过撤销恢复。',
   'This begins at revision {revision}.': '此列表从修订版本 {revision} 开始。',
+  'This client seems to include this console. Its Clients view keeps working under a limit.':
+    '此客户端可能包含本控制台。受限期间“客户端”页面仍可使用。',
   'This is too much data for Undo in the console. Only reevectl undo could restore it.':
     '数据量超出控制台撤销功能的限制，只能用 reevectl undo 恢复。',
   'This is too much data for the console. Use reevectl undo.': '数据量超出控制台的限制。请使用 reevectl undo。',
@@ -373,6 +379,8 @@ export const chinese = {
   'This member has no leader. Try again in a moment, or check the Cluster page.':
     '此成员当前没有领导者。请稍后重试，或查看“集群”页面。',
   'This member is a learner. Open the console of a voting member.': '此成员是学习者。请打开投票成员的控制台。',
+  'This member is running, but cannot reach a quorum, which a sign-in needs. Check the other members.':
+    '此成员正在运行，但无法达到登录所需的法定人数。请检查其他成员。',
   'This member was at revision {revision} at that time, but may have missed later writes. Enter a revision.':
     '此成员当时处于修订版本 {revision}，但可能遗漏了之后的写入。请输入修订版本。',
   'This name is taken. Choose another one.': '该名称已被使用。请换一个名称。',

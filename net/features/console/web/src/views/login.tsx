@@ -1,9 +1,15 @@
 import { useState } from 'preact/hooks';
 import { explain } from '../api/errors';
-import { logIn, loggedInUser, loginRequired } from '../api/transport';
+import { type ApiError, logIn, loggedInUser, loginRequired } from '../api/transport';
 import { t } from '../i18n';
 import { Field, Modal } from '../ui/dialog';
 import { Notice } from '../ui/states';
+
+/** A member that reports a timeout is running. It could not commit the login. */
+const explainLogin = (error: ApiError) =>
+  /^etcdserver: (no leader|request timed out)/.test(error.message)
+    ? t('This member is running, but cannot reach a quorum, which a sign-in needs. Check the other members.')
+    : explain(error);
 
 export function Login({ onDone }: { onDone: () => void }) {
   const [name, setName] = useState(loggedInUser() ?? '');
@@ -12,7 +18,7 @@ export function Login({ onDone }: { onDone: () => void }) {
   const submit = (event: Event) => {
     event.preventDefault();
     setState({ busy: true });
-    logIn(name, password).then(onDone, (error) => setState({ error: explain(error) }));
+    logIn(name, password).then(onDone, (error: ApiError) => setState({ error: explainLogin(error) }));
   };
   return (
     <form class="card login" onSubmit={submit}>

@@ -1,11 +1,11 @@
 // The dialogs that close, limit and log clients.
 import { useState } from 'preact/hooks';
-import { type Selector, callMembers, countConnections } from '../../api/clients';
+import { type Rate, type Selector, callMembers, countConnections, findLimit, includesConsole } from '../../api/clients';
 import { t } from '../../i18n';
 import { formatCount } from '../../i18n/format';
 import { Dialog, Field, Select, toast } from '../../ui/dialog';
 import { useLoad } from '../../ui/load';
-import { Await } from '../../ui/states';
+import { Await, Notice } from '../../ui/states';
 import { ClientName, Missed, Name, missedText } from './parts';
 
 const MAX_MINUTES = 7 * 24 * 60;
@@ -61,20 +61,43 @@ export function CloseClient({ client }: { client: Selector }) {
   );
 }
 
+const rateText = (rate?: Rate) => (rate ? (rate.per_second ?? '0') : '');
+
 export function LimitClient({ client }: { client: Selector }) {
-  const [requests, setRequests] = useState('');
-  const [bytes, setBytes] = useState('');
-  const [minutes, setMinutes] = useState('60');
+  // A new limit replaces both rates of the one in force, so the fields start from that.
+  const loaded = useLoad('limit', () => Promise.all([findLimit(client), includesConsole(client)]));
+  const [current, isOwn] = loaded.data ?? [];
+  const [requests = rateText(current?.requests), setRequests] = useState<string>();
+  const [bytes = rateText(current?.bytes), setBytes] = useState<string>();
+  const [minutes = `${Math.ceil((current?.seconds ?? 3600) / 60)}`, setMinutes] = useState<string>();
+
   const rate = (text: string) => (text ? { per_second: Number(text) } : undefined);
   const limit = { client, requests: rate(requests), bytes: rate(bytes), seconds: Number(minutes) * 60 };
   const set = (signal: AbortSignal) => change('set-limit', { limit }, signal);
   const bounds = { type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER };
   return (
-    <Dialog title={t('Limit this client')} action={t('Set limit')} disabled={!requests && !bytes} onSubmit={set}>
+    <Dialog
+      title={t('Limit this client')}
+      action={current ? t('Replace limit') : t('Set limit')}
+      disabled={!loaded.data || (!requests && !bytes)}
+      review={isOwn ? { of: client, label: t('Limit this console too') } : undefined}
+      onSubmit={set}
+    >
       <Reach client={client} loaded={useReach(client)} />
-      <Field label={t('Requests per second')} {...bounds} value={requests} onValue={setRequests} />
-      <Field label={t('Bytes per second')} {...bounds} value={bytes} onValue={setBytes} />
-      <Minutes min={1} value={minutes} onValue={setMinutes} />
+      {isOwn && (
+        <Notice tone="warn">
+          {t('This client seems to include this console. Its Clients view keeps working under a limit.')}
+        </Notice>
+      )}
+      <Await loaded={loaded}>
+        {() => (
+          <>
+            <Field label={t('Requests per second')} {...bounds} value={requests} onValue={setRequests} />
+            <Field label={t('Bytes per second')} {...bounds} value={bytes} onValue={setBytes} />
+            <Minutes min={1} value={minutes} onValue={setMinutes} />
+          </>
+        )}
+      </Await>
       <p>{t('The rates apply to each member. A member that restarts forgets the limit.')}</p>
     </Dialog>
   );

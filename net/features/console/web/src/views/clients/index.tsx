@@ -1,5 +1,5 @@
 // The Clients view: the connections of all members, or those of one client with their details.
-import { type Limit, type List, type Selector, callMembers } from '../../api/clients';
+import { type List, type Selector, callMembers, listLimits } from '../../api/clients';
 import { leaseFromHex } from '../../api/leases';
 import { session } from '../../api/session';
 import { t } from '../../i18n';
@@ -60,11 +60,7 @@ async function loadRows(query: Query, signal: AbortSignal) {
 
 function Results(query: Query) {
   const loaded = useLoad(JSON.stringify(query), (_: unknown, signal: AbortSignal) => loadRows(query, signal), PAUSE_MS);
-  const limits = useLoad(
-    'limits',
-    (_: unknown, signal: AbortSignal) => callMembers<{ limits?: Limit[] }>('limits', {}, signal),
-    PAUSE_MS,
-  );
+  const limits = useLoad('limits', (_: unknown, signal: AbortSignal) => listLimits(signal), PAUSE_MS);
   return (
     <>
       {limits.data && <Limits replies={limits.data} />}
