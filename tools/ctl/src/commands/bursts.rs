@@ -253,43 +253,6 @@ mod tests {
     use super::*;
     use serde_json::Value;
 
-    /// The lines for revisions from 1 that one user writes at once, each with its numbers of puts and deletes.
-    fn lines(changes: &[(u64, u64)]) -> Vec<String> {
-        let mut bursts = Bursts::new(10, None);
-        for (revision, &(created, deleted)) in (1..).zip(changes) {
-            let author = Author {
-                time_ms: Some(1000),
-                user: None,
-            };
-            let counts = Counts {
-                created,
-                deleted,
-                ..Counts::default()
-            };
-            bursts.add(revision, author, &counts);
-        }
-        let lines = bursts.finish().0.into_iter();
-        lines.map(|burst| burst.revisions.to_string()).collect()
-    }
-
-    #[test]
-    fn a_large_revision_has_its_own_line_unless_it_is_one_of_equal_batches_of_puts() {
-        assert_eq!(
-            lines(&[(0, 1), (0, 10), (0, 10), (0, 1)]),
-            ["4", "3", "2", "1"]
-        );
-        assert_eq!(lines(&[(0, 1), (0, 9), (0, 9), (0, 1)]), ["1-4"]);
-        assert_eq!(
-            lines(&[(1, 0), (50, 0), (60, 0), (1, 0)]),
-            ["1,4", "3", "2"]
-        );
-        assert_eq!(
-            lines(&[(128, 0), (1, 0), (128, 0), (128, 0)]),
-            ["1,3-4", "2"]
-        );
-        assert_eq!(lines(&[(128, 0), (0, 128), (128, 0)]), ["3", "2", "1"]);
-    }
-
     #[test]
     fn the_cases_that_the_console_shares_pass() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/undo_cases.json");

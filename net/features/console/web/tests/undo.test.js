@@ -260,3 +260,18 @@ test('Undo waits through a stall, and does not plan from a history that ends ear
   stream.resume();
   await ui.sees('new → old', 'dialog');
 });
+
+test('a large delete has its own row, and a row of several revisions can be opened', async (t) => {
+  await member.fill(12, (index) => [`/rows/${index < 10 ? 'many' : 'token'}/${index}`, 'old']);
+  await member.call('kv/deleterange', folderRange('/rows/many'));
+  for (const index of [10, 11]) await member.call('kv/deleterange', { key: base64(`/rows/token/${index}`) });
+  const ui = await open(t, `${member.console}#/keys?prefix=/rows/&tab=changes`);
+  // The two small deletes share a row only if no pause separates them.
+  await ui.page.route('**/revision-times', (route) => route.fulfill({ json: {} }));
+  await ui.page.reload();
+  await ui.sees('10 deleted/rows/many/0', 'tr');
+  await ui.click('List these revisions');
+  await ui.button('Revert', ui.page.locator('[aria-label=Revisions] tr', { hasText: '/rows/token/10' })).click();
+  await ui.submit('Restore 1 key');
+  assert.deepEqual(await contents('/rows'), { 'token/10': 'old' });
+});

@@ -4,6 +4,9 @@ import { formatRevisions } from './revisions';
 /** A longer pause ends a burst. It exceeds the second to which older times are rounded. */
 const MAX_PAUSE_MS = 2000;
 
+/** A revision that changes this many keys is not mixed with others, because it may be the mistake that the reader looks for. */
+const MANY_KEYS = 10;
+
 export interface Change {
   revision: number;
   time?: number;
@@ -21,7 +24,11 @@ type Moment = Pick<Change, 'revision' | 'time'>;
 export interface Burst extends Change {
   revisions: string;
   start: Moment;
+  /** Oldest first. */
+  changes: Change[];
 }
+
+export const countKeys = ({ created, updated, deleted }: Change) => created + updated + deleted;
 
 function continues(last?: Moment, next?: Moment) {
   if (!last || !next) return false;
@@ -31,10 +38,11 @@ function continues(last?: Moment, next?: Moment) {
 
 /**
  * Splits one user's changes. The puts before a delete may have created its keys, and those after it may be its repair, so they
- * stay apart from it. Puts between the deletes of one burst are turns of the same loop.
+ * stay apart from it. Puts between the deletes of one burst are turns of the same loop. Large revisions share a run only if they are
+ * equal batches of puts, because an import would otherwise fill the list.
  */
 function split(changes: Change[]): Change[][] {
-  const [runs, puts] = [[] as Change[][], [] as Change[]];
+  const [runs, puts, batches] = [[] as Change[][], [] as Change[], [] as Change[]];
   let [leadingPuts, deletes, longestTurn] = [[] as Change[], [] as Change[], 0];
   // A loop may begin or end with puts. They belong to it if there are no more of them than in its other turns.
   const endDeletes = () => {
@@ -43,13 +51,21 @@ function split(changes: Change[]): Change[][] {
     runs.push([...(begins ? leadingPuts.splice(0) : []), ...deletes, ...(ends ? puts.splice(0) : [])], leadingPuts);
     [leadingPuts, deletes, longestTurn] = [[], [], 0];
   };
+  const end = () => {
+    endDeletes();
+    runs.push(puts.splice(0), batches.splice(0));
+  };
 
   for (const change of changes) {
-    if (!change.deleted) {
-      if (puts.length && !continues(puts.at(-1), change)) {
-        endDeletes();
-        runs.push(puts.splice(0));
-      }
+    if (countKeys(change) >= MANY_KEYS && change.deleted) {
+      end();
+      runs.push([change]);
+    } else if (countKeys(change) >= MANY_KEYS) {
+      const last = batches.at(-1);
+      if (last && !(countKeys(last) === countKeys(change) && continues(last, change))) runs.push(batches.splice(0));
+      batches.push(change);
+    } else if (!change.deleted) {
+      if (puts.length && !continues(puts.at(-1), change)) end();
       puts.push(change);
     } else if (continues(deletes.at(-1), change)) {
       longestTurn = Math.max(longestTurn, puts.length);
@@ -59,8 +75,8 @@ function split(changes: Change[]): Change[][] {
       [leadingPuts, deletes] = [puts.splice(0), [change]];
     }
   }
-  endDeletes();
-  return [...runs, puts];
+  end();
+  return runs;
 }
 
 function summarize(run: Change[]): Burst[] {
@@ -68,8 +84,13 @@ function summarize(run: Change[]): Burst[] {
   if (!start || !last) return [];
   const sum = (count: 'created' | 'updated' | 'deleted') => run.reduce((total, change) => total + change[count], 0);
   const counts = { created: sum('created'), updated: sum('updated'), deleted: sum('deleted') };
-  return [{ ...last, ...counts, key: start.key, start, revisions: formatRevisions(run.map(({ revision }) => revision)) }];
+  return [
+    { ...last, ...counts, key: start.key, start, changes: run, revisions: formatRevisions(run.map(({ revision }) => revision)) },
+  ];
 }
+
+/** The revisions of a burst one by one, newest first. */
+export const openBurst = ({ changes }: Burst) => changes.flatMap((change) => summarize([change])).reverse();
 
 /** Newest first. */
 export function toBursts(changes: Change[]): Burst[] {

@@ -13,6 +13,7 @@ export const chinese = {
   Age: '时长',
   Alarms: '告警',
   'All keys': '全部键',
+  'All recent changes': '全部最近的更改',
   'Also restore keys with a live lease, which clients may hold as locks': '同时恢复租约仍有效的键（客户端可能将其用作锁）',
   'Another client created {key} at the same moment, and the import replaced it. Its History has that value.':
     '其他客户端在同一时刻创建了 {key}，导入已将其替换。原来的值可在该键的历史中找到。',
@@ -151,6 +152,7 @@ export const chinese = {
   'Limit this console too': '同时限制此控制台',
   'Limits in force': '生效中的限制',
   'Line {line}: {error}. Correct the file, and choose it again.': '第 {line} 行：{error}。请更正文件后重新选择。',
+  'List these revisions': '逐个列出这些修订版本',
   Live: '实时',
   Load: '负载',
   'Loading…': '正在加载…',
