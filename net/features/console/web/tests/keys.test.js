@@ -203,6 +203,13 @@ test('a followed prefix shows its own events, and only the latest', async (t) =>
   assert.doesNotMatch(await ui.text('tbody'), /late/);
   await ui.click('Resume');
   await ui.sees('/feed/late');
+
+  await ui.follow('/feed/late');
+  await ui.sees('Mod revision');
+  await member.put('/feed/meanwhile', 'v');
+  await ui.page.goBack();
+  await ui.sees('1,003 in total');
+  await ui.sees(/meanwhile.*late/, 'tbody');
 });
 
 test('usage ranks prefixes by space and by writes', async (t) => {

@@ -56,7 +56,7 @@ test('usage follows Refresh, and shows the prefixes with the most keys', async (
   await member.fill(25, (index) => [`/u/big-${index}/a`, 'x'.repeat(10_000)]);
   await member.fill(300, (index) => [`/u/many/${index}`, '']);
   const ui = await open(t, `${member.console}#/usage?prefix=/u/`);
-  await ui.sees('many/300', '[aria-label=Space] tr');
+  await ui.sees('Other keys305', '[aria-label=Space] tbody tr:nth-child(21)');
   await ui.follow('By keys');
   await ui.sees('many/300', '[aria-label=Space] tbody tr:first-child');
   await member.put('/u/many/new', '');
@@ -147,4 +147,22 @@ test('each phrase of the diagnosis has a translation with the same parameters', 
     parameters(read('../src/i18n/chinese-findings.ts'), /^ {2}'?([\w-]+)'?:\s+'(.*)',$/gm),
     parameters(files.map((name) => read(`${doctor}/${name}`)).join(''), /phrase!\(\s*"([^"]+)",\s*"([^"]*)"/g),
   );
+});
+
+test('no row needs sideways scrolling, on a laptop or on a phone', async (t) => {
+  const [own] = await startCluster({ flags: ['--console=write'] });
+  const ui = await open(t, `${own.console}#/live`);
+  await ui.sees('Watching');
+  const key = '/registry/deployments/kube-system/a-long-name';
+  const { ID } = await own.call('lease/grant', { TTL: 3600 });
+  for (let round = 0; round < 12; round++) for (const name of [key, '/other']) await own.put(name, 'a value', ID);
+  for (const view of ['live', 'keys?prefix=/registry/&tab=changes', 'leases', 'clients']) {
+    await ui.go(`#/${view}`);
+    await ui.sees({ live: 'Event', leases: 'Granted TTL', clients: 'Unread' }[view] ?? 'Revisions', 'th');
+    for (const width of [390, 1280]) {
+      await ui.page.setViewportSize({ width, height: 800 });
+      const excess = await ui.page.locator('.table').evaluate((table) => table.scrollWidth - table.clientWidth);
+      assert.equal(excess, 0, `${view} at ${width} px`);
+    }
+  }
 });

@@ -86,10 +86,22 @@ export function Stat({ label, children }: { label: string; children: ComponentCh
   );
 }
 
-/** A table. A heading that starts with ">" is aligned right, for a column of numbers. */
-export function Table({ headings, children }: { headings: string[]; children: ComponentChildren }) {
+interface TableProps {
+  /** A heading that starts with ">" is aligned right, for a column of numbers. */
+  headings: string[];
+  /** Where the columns do not fit, each row becomes a block of labeled cells, so that nothing needs sideways scrolling. */
+  stacks?: boolean;
+  children: ComponentChildren;
+}
+
+export function Table({ headings, stacks, children }: TableProps) {
+  const labelCells = (body: HTMLTableSectionElement | null) => {
+    for (const cell of body?.querySelectorAll<HTMLTableCellElement>('td:not([data-label])') ?? []) {
+      cell.dataset.label = headings[cell.cellIndex]?.replace(/^>/, '');
+    }
+  };
   return (
-    <div class="table">
+    <div class={stacks ? 'table stacks' : 'table'}>
       <table>
         <thead>
           <tr>
@@ -98,7 +110,7 @@ export function Table({ headings, children }: { headings: string[]; children: Co
             ))}
           </tr>
         </thead>
-        <tbody>{children}</tbody>
+        <tbody ref={stacks ? labelCells : undefined}>{children}</tbody>
       </table>
     </div>
   );

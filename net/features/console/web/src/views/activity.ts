@@ -17,6 +17,9 @@ const MAX_SAMPLES = 120;
 const RENDER_MS = 250;
 const SAMPLE_MS = 1000;
 
+/** After a longer absence a view starts again, because to catch up the member would send every value that was written meanwhile. */
+const MAX_ABSENCE_MS = 300_000;
+
 /** Larger values are neither kept nor previewed. */
 const MAX_PREVIEW_BYTES = 16_000;
 const PREVIEW_CHARACTERS = 120;
@@ -51,6 +54,8 @@ export class Activity implements Observer {
   isConnected = false;
   /** The revisions whose events may be missing. */
   missed?: { first: number; last: number };
+  /** When the user left the view. A sign-in does not count, however long it takes. */
+  closedAt = Infinity;
   cursors: Cursor[] = [];
   error?: Error;
   private hasReplays = false;
@@ -111,24 +116,25 @@ export class Activity implements Observer {
   }
 }
 
-/** The views are closed while the user signs in again. Their activity waits here, and then resumes. */
-let suspended: Activity | undefined;
+/** The last activity of each view. Live resumes it when the user returns, and Usage after the user has signed in again. */
+const kept = new Map<string, Activity>();
 
-export function forgetActivity() {
-  suspended = undefined;
-}
+export const forgetActivity = () => kept.clear();
 
-export function useActivity(prefix: Bytes): Activity {
-  const activity = useMemo(() => (suspended?.prefix === prefix ? suspended : new Activity(prefix)), [prefix]);
+export function useActivity(view: 'live' | 'usage', prefix: Bytes): Activity {
+  const last = kept.get(view);
+  const resumes = last?.prefix === prefix && Date.now() - last.closedAt <= MAX_ABSENCE_MS;
+  const activity = useMemo(() => (resumes ? last : new Activity(prefix)), [prefix]);
   const [, setTick] = useState(0);
   useLayoutEffect(() => {
-    forgetActivity();
+    kept.set(view, activity);
     claimStream();
     addEventListener('focus', claimStream);
     return () => {
       removeEventListener('focus', claimStream);
       activity.connected(false);
-      if (loginRequired.value) suspended = activity;
+      activity.closedAt = loginRequired.value ? Infinity : Date.now();
+      if (view === 'usage' && !loginRequired.value) kept.delete(view);
     };
   }, [activity]);
 

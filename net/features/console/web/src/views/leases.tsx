@@ -124,7 +124,7 @@ function LeaseTable({ page, pages, leases }: Awaited<ReturnType<typeof loadPage>
   const go = (target: number) => () => navigate(link('leases', { page: `${target}` }));
   return (
     <div class="card">
-      <Table headings={['ID', t('Granted TTL'), t('Remaining')]}>
+      <Table stacks headings={['ID', t('Granted TTL'), t('Remaining')]}>
         {leases.map((lease) => (
           <tr key={lease.id}>
             <td>

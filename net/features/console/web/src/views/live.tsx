@@ -87,7 +87,7 @@ function Feed({ activity }: { activity: Activity }) {
       <div class="events">
         <Card title={t('Last {count} events', { count: MAX_EVENTS })} actions={actions}>
           {changes.length ? (
-            <Table headings={[t('Time'), t('Event'), t('Key'), t('Value'), `>${t('Size')}`, `>${t('Revision')}`]}>
+            <Table stacks headings={[t('Time'), t('Event'), t('Key'), t('Value'), `>${t('Size')}`, `>${t('Revision')}`]}>
               {changes.toSorted(newestFirst).map((change) => (
                 <EventRow key={rowKey(change)} change={change} />
               ))}
@@ -102,7 +102,7 @@ function Feed({ activity }: { activity: Activity }) {
 }
 
 export function LiveView({ params: { prefix = '' } }: { params: Params }) {
-  const activity = useActivity(prefix);
+  const activity = useActivity('live', prefix);
   return (
     <div class="page">
       <PageHeader title={t('Live')} subtitle={prefix ? <KeyText bytes={prefix} /> : t('All keys')}>

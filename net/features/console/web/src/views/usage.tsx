@@ -79,10 +79,10 @@ function GroupName({ prefix, folder }: { prefix: Bytes; folder: Bytes }) {
 
 function SpaceTable({ prefix, scan, measure }: { prefix: Bytes; scan: Scan; measure: Measure }) {
   if (!scan.keys) return <Empty icon="usage" title={t('No keys')} />;
-  const rest = (field: Measure) => scan.groups.reduce((left, group) => left - group[field], scan[field]);
-  const groups = [...ranked(scan.groups, measure), { key: '', keys: rest('keys'), bytes: rest('bytes') }].filter(
-    (group) => group.keys,
-  );
+  // The groups below these were kept for the other measure, and larger ones between them were not.
+  const largest = ranked(scan.groups, measure).slice(0, SHOWN_GROUPS);
+  const rest = (field: Measure) => largest.reduce((left, group) => left - group[field], scan[field]);
+  const groups = [...largest, { key: '', keys: rest('keys'), bytes: rest('bytes') }].filter((group) => group.keys);
   return (
     <Table headings={[t('Prefix'), t('Share'), `>${t('Keys')}`, `>${t('Size')}`]}>
       {groups.map(({ key, keys, bytes }) => (
@@ -141,7 +141,7 @@ function Space({ prefix, measure }: { prefix: Bytes; measure: Measure }) {
 }
 
 function Writes({ prefix }: { prefix: Bytes }) {
-  const activity = useActivity(prefix);
+  const activity = useActivity('usage', prefix);
   const seconds = Math.max(1, (Date.now() - activity.started) / 1000);
   const groups = [...activity.groups].sort((a, b) => b[1] - a[1]).slice(0, SHOWN_GROUPS);
   const content = () => {

@@ -67,7 +67,7 @@ function ConnectionRow({ address = '', users = [], common_name, usage = {}, ...r
 export function Connections({ rows }: { rows: Row[] }) {
   const numbers = right(t('Age'), t('Requests'), t('Received'), t('Sent'), t('Unread'), t('Watchers'), t('Lag'));
   return (
-    <Table headings={[t('Address'), t('User name'), t('Member'), t('Prefix'), ...numbers]}>
+    <Table stacks headings={[t('Address'), t('User name'), t('Member'), t('Prefix'), ...numbers]}>
       {rows.map((row) => (
         <ConnectionRow key={`${row.member} ${row.address}`} {...row} />
       ))}
@@ -92,7 +92,7 @@ function Section({
       <p class="more">
         <strong>{title}</strong> {t('{count} in total', { count: count(total) })}
       </p>
-      <Table headings={headings}>
+      <Table stacks headings={headings}>
         {rows.map((cells) => (
           <tr>
             {cells.map((cell) => (
@@ -148,7 +148,7 @@ export function Limits({ replies }: { replies: Reply<{ limits?: Limit[] }>[] }) 
   const numbers = right(t('Requests'), t('Bytes per second'), t('Remaining'), t('Waiting'), t('Refused'));
   return (
     <Card title={t('Limits in force')}>
-      <Table headings={[t('Client'), t('Member'), ...numbers, '']}>
+      <Table stacks headings={[t('Client'), t('Member'), ...numbers, '']}>
         {limits.map(({ name, client, requests, bytes, seconds = 0, waiting, refused }) => (
           <tr>
             <td class="grow">
