@@ -143,7 +143,7 @@ export function Shell() {
           Reeve <small>{session.value.version}</small>
         </a>
         <nav aria-label={t('Views')}>
-          {VIEWS.map(({ name, title, icon }) => (
+          {VIEWS.filter(({ name }) => name !== 'clients' || session.value.isAdmin).map(({ name, title, icon }) => (
             <a href={link(name)} aria-current={name === view}>
               <Icon name={icon} />
               {t(title)}

@@ -59,6 +59,19 @@ test('a user signs in and can do only what their roles allow', async (t) => {
   await ui.sees('Sign in to Reeve');
 });
 
+test('a user who may only read is offered no action that would be refused', async (t) => {
+  member.ctl(ROOT, 'user', 'add', 'reader:reader-password');
+  member.ctl(ROOT, 'user', 'grant-role', 'reader', 'audit');
+  const ui = await open(t, `${member.console}#/keys?search=a/1`);
+  await ui.logIn('reader');
+  await ui.sees('/shared/a/1', '.list');
+  assert.doesNotMatch(await ui.text(), /Import|Create a key|Clients/);
+  assert.equal(await ui.button('New key').count(), 0);
+  await ui.follow('Leases');
+  await ui.sees('Leases', 'h1');
+  assert.equal(await ui.button('Grant a lease').count(), 0);
+});
+
 test('an expired token asks for the password and keeps the unsaved edit', async (t) => {
   const ui = await open(t, `${member.console}#/keys?key=/app/config`);
   await ui.logIn('alice');

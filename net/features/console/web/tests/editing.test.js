@@ -132,6 +132,8 @@ test('small and negative lease IDs are imported, exported and shown as by reevec
   assert.equal(member.ctl('export', '/ids/'), expected);
   await ui.click('Export');
   assert.equal(readFileSync(await ui.download(() => ui.submit('Export')), 'utf8'), expected);
+  await ui.go('#/leases');
+  await ui.sees(/-8000000000000000.*-00000000000002a.*-000000000000002.*000000000000002a.*7fffffffffffffff/, 'tbody');
   for (const [index, id] of ids.entries()) {
     await ui.go('#/leases');
     await ui.follow(id);

@@ -18,7 +18,7 @@ before(async () => {
 });
 after(shutDown);
 
-test('the tree shows counts, loads pages on demand, and searches by prefix', async (t) => {
+test('the tree shows counts, loads pages on demand, and searches by prefix and by a part of the name', async (t) => {
   const ui = await open(t, member.console);
   await ui.sees('1,504 keys');
   await ui.sees('1,500', '[role=treeitem]');
@@ -29,14 +29,19 @@ test('the tree shows counts, loads pages on demand, and searches by prefix', asy
     return ui.row('item-1499').count();
   });
   assert.ok((await ui.page.getByRole('treeitem').count()) < 100, 'only the visible rows are rendered');
-  await ui.page.getByLabel('Search by prefix').fill('/many/item-012');
+  await ui.page.getByLabel('Search keys').fill('/many/item-012');
   await ui.sees('10 keys');
   await ui.row('item-0129').click();
   await ui.sees('x', '.code');
   assert.match(ui.page.url(), /key=\/many\/item-0129&search=\/many\/item-012$/);
   await ui.go('#/keys?search=/nothing');
   await ui.sees('No keys with this prefix');
+  await ui.sees('Found 0 keys among 1,504 keys.');
+  assert.doesNotMatch(await ui.text(), /Write a key/);
   assert.equal(await ui.button('New key').count(), 0);
+  await ui.page.getByLabel('Search keys').fill('deep');
+  await ui.follow('/app/nested/deep/key');
+  await ui.sees('deep value', '.code');
 });
 
 test('the keyboard reaches keys and views, and each view has a URL', async (t) => {
@@ -239,7 +244,7 @@ test('theme and language follow the browser and can be switched; a phone screen 
     ['#/live', 'Waiting for changes'],
     ['#/cluster', 'Members up'],
     ['#/leases', 'No leases'],
-    ['#/users', 'No users'],
+    ['#/users', /reevectl auth enable.*No users/],
   ]) {
     await ui.go(fragment);
     await ui.sees(shown);

@@ -28,7 +28,7 @@ export function leaseFromHex(hex: string): string | undefined {
 export async function listLeases(): Promise<string[]> {
   const { leases = [] } = await call<{ leases?: { ID: string }[] }>('v3/lease/leases');
   // The cluster orders them by expiry, which would shuffle the rows at each renewal.
-  return leases.map((lease) => lease.ID).sort();
+  return leases.map((lease) => lease.ID).sort((a, b) => Number(BigInt(a) - BigInt(b)));
 }
 
 export async function getLease(id: string, withKeys = false): Promise<Lease> {

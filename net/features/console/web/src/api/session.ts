@@ -38,6 +38,10 @@ export const refresh = () => generation.set(generation.value + 1);
 
 export const mayWrite = (range: Range) => session.value.editable && session.value.writable.some((own) => contains(own, range));
 
+export const mayWriteWithin = (range: Range) => session.value.editable && clip(session.value.writable, range).length > 0;
+
+export const mayManage = () => session.value.editable && session.value.isAdmin;
+
 export const mayRead = (range: Range) => clip(session.value.readable, range).length > 0;
 
 /** The parts of a prefix that the user may read. If there are none, the whole prefix, so that the cluster reports the denial. */

@@ -103,6 +103,7 @@ export const chinese = {
   Follow: '实时跟踪',
   Follower: '跟随者',
   Format: '格式',
+  'Found {found} among {searched}.': '在 {searched}中找到 {found}。',
   'Go back to this time': '回到此时间',
   'Going back also destroys later writes. To keep them, revert only the mistake.':
     '回退也会销毁之后的写入。若要保留它们，请只还原误操作。',
@@ -134,6 +135,7 @@ export const chinese = {
   'Keyboard shortcuts': '键盘快捷键',
   'Keys were added after the preview. Nothing was deleted. Review the new list.':
     '预览之后有新键写入，未删除任何内容。请检查新的列表。',
+  'Keys that contain this text': '名称包含此文本的键',
   Keys: '键',
   'Kubernetes could delete objects after this undo. Use reevectl undo, which checks their owners:':
     '撤销后 Kubernetes 可能会删除对象。请使用会检查属主的 reevectl undo：',
@@ -269,8 +271,9 @@ export const chinese = {
     '已保存，但不包含保存期间输入的内容。请再次保存。',
   'Scan all': '扫描全部',
   Scope: '作用范围',
-  'Search by prefix': '按前缀搜索',
   Search: '搜索',
+  'Search further': '继续搜索',
+  'Search keys': '搜索键',
   Sent: '发送',
   'Set limit': '设置限制',
   'Set TTL': '设置 TTL',
@@ -397,6 +400,7 @@ export const chinese = {
   Time: '时间',
   'To edit, start reeve with --console=write or run reevectl console --write.':
     '如需编辑，请使用 --console=write 启动 reeve，或运行 reevectl console --write。',
+  'To enable it, give each client a user with a role, and then run:': '如需启用，请为每个客户端创建用户并授予角色，然后运行：',
   'Type \\xNN for any byte and \\\\ for a backslash.': '用 \\xNN 表示任意字节，用 \\\\ 表示反斜杠。',
   Undo: '撤销',
   'Undo can restore this until the history is compacted.': '在历史被压缩之前，可以通过撤销恢复。',

@@ -1,7 +1,8 @@
 // The Leases view.
 import { useState } from 'preact/hooks';
 import { type Lease, getLease, grantLease, leaseFromHex, leaseToHex, listLeases, revokeLease } from '../api/leases';
-import { session } from '../api/session';
+import { ALL_KEYS, keyRange } from '../api/ranges';
+import { mayWrite, mayWriteWithin } from '../api/session';
 import { t } from '../i18n';
 import { formatCount, formatDuration, formatKeys } from '../i18n/format';
 import { ShowMore } from '../ui/code';
@@ -102,7 +103,7 @@ function LeaseDetail({ id }: { id: string }) {
         <a href={link('leases')}>{t('Leases')}</a>
       </nav>
       <PageHeader title={<KeyText bytes={leaseToHex(id)} />}>
-        {session.value.editable && lease?.expires !== undefined && (
+        {mayWriteWithin(ALL_KEYS) && lease?.expires !== undefined && lease.keys.map(keyRange).every(mayWrite) && (
           <Button icon="trash" kind="danger" label={t('Revoke')} onClick={() => openDialog(<RevokeLease id={id} />)} />
         )}
       </PageHeader>
@@ -156,7 +157,7 @@ function LeaseList({ page }: { page: number }) {
   return (
     <div class="page">
       <PageHeader title={t('Leases')} subtitle={loaded.data && t('{count} in total', { count: formatCount(loaded.data.total) })}>
-        {session.value.editable && (
+        {mayWriteWithin(ALL_KEYS) && (
           <Button icon="plus" kind="primary" label={t('Grant a lease')} onClick={() => openDialog(<GrantLease />)} />
         )}
       </PageHeader>

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { ALL_KEYS, NO_END, type Permission, type Range, contains, keyRange, prefixRange } from '../../api/ranges';
-import { session } from '../../api/session';
+import { mayManage, session } from '../../api/session';
 import { t } from '../../i18n';
 import { ShowMore } from '../../ui/code';
 import { Badge, Button, KeyText } from '../../ui/controls';
@@ -15,7 +15,6 @@ import { fromText, toText } from '../../values/bytes';
 
 const PAGE_NAMES = 200;
 
-export const mayManage = () => session.value.editable && session.value.isAdmin;
 export const nameLink = (view: 'users' | 'roles', name: string) => link(view, { name: fromText(name) });
 export const Name = ({ name }: { name: string }) => <KeyText bytes={fromText(name)} />;
 
@@ -87,7 +86,13 @@ export function Directory({ view, params, list, emptyTitle, createLabel, onCreat
       </aside>
       <div class="page">
         {!session.value.authEnabled && (
-          <Notice>{t('Authentication is disabled: every client can read and write all keys.')}</Notice>
+          <Notice>
+            <p>
+              {t('Authentication is disabled: every client can read and write all keys.')}{' '}
+              {t('To enable it, give each client a user with a role, and then run:')}
+              <code class="commands">{'reevectl user add root\nreevectl user grant-role root root\nreevectl auth enable'}</code>
+            </p>
+          </Notice>
         )}
         <Await loaded={loaded}>
           {() => (selected === undefined ? <Empty icon={icon} title={emptyTitle} /> : children(selected))}

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import * as auth from '../../api/auth';
 import { ALL_KEYS, NO_END, keyRange, prefixRange } from '../../api/ranges';
-import { session } from '../../api/session';
+import { mayManage, session } from '../../api/session';
 import { t } from '../../i18n';
 import { Button, Card, PageHeader, Table } from '../../ui/controls';
 import { Dialog, Field, Select, confirmDanger, openDialog } from '../../ui/dialog';
@@ -10,7 +10,7 @@ import { useLoad } from '../../ui/load';
 import { type Params, link, navigate } from '../../ui/router';
 import { Await, Empty } from '../../ui/states';
 import { unescapeBytes } from '../../values/bytes';
-import { AccessBadges, Directory, Name, RangeText, mayManage, nameLink } from './directory';
+import { AccessBadges, Directory, Name, RangeText, nameLink } from './directory';
 
 function AddRole() {
   const [name, setName] = useState('');

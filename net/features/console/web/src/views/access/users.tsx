@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import * as auth from '../../api/auth';
 import { clip, combine, contains, keyRange } from '../../api/ranges';
-import { session } from '../../api/session';
+import { mayManage, session } from '../../api/session';
 import { t } from '../../i18n';
 import { Button, Card, PageHeader, Table } from '../../ui/controls';
 import { Dialog, Field, Select, confirmDanger, openDialog, toast } from '../../ui/dialog';
@@ -11,7 +11,7 @@ import { useLoad } from '../../ui/load';
 import { type Params, link, navigate } from '../../ui/router';
 import { Await, Empty } from '../../ui/states';
 import { unescapeBytes, visible } from '../../values/bytes';
-import { AccessBadges, Directory, Name, RangeText, mayManage, nameLink } from './directory';
+import { AccessBadges, Directory, Name, RangeText, nameLink } from './directory';
 
 type User = Awaited<ReturnType<typeof auth.getUser>>;
 

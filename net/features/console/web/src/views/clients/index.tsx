@@ -1,7 +1,7 @@
 // The Clients view: the connections of all members, or those of one client with their details.
 import { type List, type Selector, callMembers, listLimits } from '../../api/clients';
 import { leaseFromHex } from '../../api/leases';
-import { session } from '../../api/session';
+import { mayManage } from '../../api/session';
 import { t } from '../../i18n';
 import { formatCount } from '../../i18n/format';
 import { Button, PageHeader } from '../../ui/controls';
@@ -92,7 +92,7 @@ function OneClient({ client }: { client: Selector }) {
         <a href={link('clients')}>{t('Clients')}</a>
       </nav>
       <PageHeader title={<ClientName client={client} />}>
-        {session.value.editable && [
+        {mayManage() && [
           <Button label={t('Log requests')} onClick={() => openDialog(<ChangeLog client={client} />)} />,
           <Button icon="pause" label={t('Limit')} onClick={() => openDialog(<LimitClient client={client} />)} />,
           <Button
@@ -121,7 +121,7 @@ function AllClients({ params }: { params: Params }) {
   return (
     <div class="page">
       <PageHeader title={t('Clients')} subtitle={<code>reevectl client list</code>}>
-        {session.value.editable && <Button label={t('Log level')} onClick={() => openDialog(<ChangeLog />)} />}
+        {mayManage() && <Button label={t('Log level')} onClick={() => openDialog(<ChangeLog />)} />}
       </PageHeader>
       <div class="probe filters">
         <Select label={t('Sort by')} value={order} onValue={set('order')} options={orders} />

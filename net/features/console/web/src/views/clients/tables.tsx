@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import type { Connection, Limit, Reply } from '../../api/clients';
 import { leaseToHex } from '../../api/leases';
-import { session } from '../../api/session';
+import { mayManage } from '../../api/session';
 import { t } from '../../i18n';
 import { formatBytes, formatCount, formatDuration, formatLatency, formatRate } from '../../i18n/format';
 import { Button, Card, Table } from '../../ui/controls';
@@ -162,11 +162,7 @@ export function Limits({ replies }: { replies: Reply<{ limits?: Limit[] }>[] }) 
             <td class="number">{formatDuration(seconds)}</td>
             <td class="number">{count(waiting)}</td>
             <td class="number">{count(refused)}</td>
-            <td>
-              {session.value.editable && (
-                <Button label={t('Lift limit')} onClick={() => openDialog(<LiftLimit client={client} />)} />
-              )}
-            </td>
+            <td>{mayManage() && <Button label={t('Lift limit')} onClick={() => openDialog(<LiftLimit client={client} />)} />}</td>
           </tr>
         ))}
       </Table>

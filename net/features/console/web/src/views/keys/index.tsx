@@ -1,6 +1,7 @@
 // The Keys view: the tree, and the selected key or prefix.
 import type { Entry } from '../../api/keys';
-import { refresh, session } from '../../api/session';
+import { ALL_KEYS } from '../../api/ranges';
+import { mayWriteWithin, refresh } from '../../api/session';
 import { t } from '../../i18n';
 import { Button } from '../../ui/controls';
 import { openDialog } from '../../ui/dialog';
@@ -22,12 +23,12 @@ export function KeysView({ params }: { params: Params }) {
       <aside>
         <div class="toolbar">
           <PrefixInput
-            label={t('Search by prefix')}
+            label={t('Search keys')}
             value={search}
             onValue={(text) => navigate(link('keys', { search: text }), true)}
           />
           <Button icon="refresh" iconOnly label={t('Refresh')} onClick={refresh} />
-          {session.value.editable && (
+          {mayWriteWithin(ALL_KEYS) && (
             <Button
               icon="plus"
               iconOnly

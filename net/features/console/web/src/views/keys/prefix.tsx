@@ -1,8 +1,9 @@
 // The overview of a prefix.
 import { useState } from 'preact/hooks';
 import { type Listing, listChildren } from '../../api/keys';
-import { prefixRange } from '../../api/ranges';
-import { mayWrite, session } from '../../api/session';
+import { ALL_KEYS, prefixRange } from '../../api/ranges';
+import { mayWrite, mayWriteWithin, session } from '../../api/session';
+import { Code, hasCode } from '../../api/transport';
 import { t } from '../../i18n';
 import { formatCount, formatKeys } from '../../i18n/format';
 import { Breadcrumbs, Button, Card, KeyText, Meter, PageHeader, Table } from '../../ui/controls';
@@ -16,6 +17,7 @@ import { Export, Import } from './bulk';
 import { RecentChanges } from './changes';
 import { DeletePrefix } from './delete';
 import { Editor } from './editor';
+import { NameSearch } from './search';
 import { Undo } from './undo';
 
 const SHOWN_ENTRIES = 25;
@@ -28,13 +30,12 @@ function Contents({ prefix, listing }: { prefix: Bytes; listing: Listing }) {
       <Empty
         icon="key"
         title={prefix ? t('No keys with this prefix') : t('The store is empty')}
-        text={t('Write a key with any etcd client, then refresh.')}
+        text={prefix ? undefined : t('Write a key with any etcd client, then refresh.')}
       >
-        {session.value.editable ? (
+        {mayWriteWithin(prefixRange(prefix)) && (
           <Button icon="plus" kind="primary" label={t('Create a key')} onClick={() => openDialog(<Editor folder={prefix} />)} />
-        ) : (
-          <code>reevectl put greeting hello</code>
         )}
+        {!prefix && !session.value.editable && <code>reevectl put greeting hello</code>}
       </Empty>
     );
   }
@@ -65,7 +66,9 @@ function Contents({ prefix, listing }: { prefix: Bytes; listing: Listing }) {
 export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params }) {
   const loaded = useLoad(prefix, () => listChildren(prefix, SHOWN_ENTRIES));
   const total = loaded.data?.total;
+  const hasNoMatch = total === 0 || hasCode(loaded.error, Code.Denied);
   const showsChanges = params.tab === 'changes';
+  const isSearch = prefix === params.search;
   const [revisions, setRevisions] = useState<string>();
   const undo = () =>
     openDialog(<Undo range={prefixRange(prefix)} given={showsChanges && revisions ? { revisions } : undefined} />);
@@ -89,7 +92,7 @@ export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params
           disabled={!total}
           onClick={() => openDialog(<Export prefix={prefix} total={total ?? 0} />)}
         />
-        {session.value.editable && <Button icon="upload" label={t('Import')} onClick={() => openDialog(<Import />)} />}
+        {mayWriteWithin(ALL_KEYS) && <Button icon="upload" label={t('Import')} onClick={() => openDialog(<Import />)} />}
         {mayWrite(prefixRange(prefix)) && <Button icon="back" label={t('Undo')} onClick={undo} />}
         {prefix && mayWrite(prefixRange(prefix)) && (
           <Button
@@ -108,7 +111,12 @@ export function PrefixDetail({ prefix, params }: { prefix: Bytes; params: Params
       {showsChanges ? (
         <RecentChanges key={prefix} prefix={prefix} onShown={setRevisions} />
       ) : (
-        <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
+        <>
+          {!(isSearch && hasNoMatch) && (
+            <Await loaded={loaded}>{(listing) => <Contents prefix={prefix} listing={listing} />}</Await>
+          )}
+          {isSearch && (loaded.data ?? hasNoMatch) && <NameSearch key={prefix} text={prefix} isPrefix={!hasNoMatch} />}
+        </>
       )}
     </>
   );
