@@ -150,6 +150,8 @@ fn doctor_suggests_a_rank_and_explains_a_wait() {
     }
     let _permit = scheduler::shared();
     let mut cluster = start(0);
+    // Doctor compares the round trips, and a busy host adds tens of milliseconds to those of the near members.
+    (cluster.network()).isolate(FAR, Rule::Slow(Duration::from_millis(150)));
     cluster.make_leader(FAR);
     await_finding(&cluster, "restart it with --leader-rank=1.");
 

@@ -292,11 +292,13 @@ fn a_password_reaches_a_learner_and_a_dead_member_hides_no_other() {
             rows.contains(&learner.client) && rows.contains(&first.client),
             "{rows}"
         );
-        let report = first.ctl(&format!("{LOGIN} doctor"));
-        assert!(
-            report.contains("learner") && !report.contains("unreachable"),
-            "{report}"
-        );
+        // The learner refuses a token until it has applied the login.
+        let report = || first.run(&[LOGIN, "doctor"]);
+        let is_healthy = || {
+            let output = report();
+            output.code == Some(0) && output.stdout.contains("learner")
+        };
+        reeve_testing::wait_until!(TIMEOUT, is_healthy(), "{}", report().stdout);
 
         let endpoints = format!("--endpoints={},{}", learner.client, first.client);
         drop(learner);
