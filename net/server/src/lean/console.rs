@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::protocols::gateway::Gateway;
+use crate::protocols::grpc::RequestContext;
 use crate::protocols::http::{BodyStream, Request, Response};
 use crate::protocols::survey::Survey;
 use std::rc::Rc;
@@ -22,6 +23,10 @@ impl Console {
     }
 
     pub(crate) fn is_guarded_call(_: &Request) -> bool {
+        false
+    }
+
+    pub(crate) fn has_sent(_: &RequestContext) -> bool {
         false
     }
 

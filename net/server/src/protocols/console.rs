@@ -1,6 +1,7 @@
 //! Serves `/console/`: the static files of the web console, and the checks that precede each call to its API.
 
 use crate::config::Config;
+use crate::protocols::grpc::RequestContext;
 use crate::protocols::http::{Request, Response};
 use crate::protocols::survey::Survey;
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT};
@@ -39,6 +40,11 @@ impl Console {
         request.method == "POST"
             && request.path.starts_with(API)
             && request.header(GUARD_HEADER).is_some()
+    }
+
+    /// Whether a gRPC call was made for the console's page.
+    pub(crate) fn has_sent(context: &RequestContext) -> bool {
+        context.metadata().get_bytes(GUARD_HEADER).is_some()
     }
 
     /// Responds to a request, or returns `None` for an API call that the gateway serves.

@@ -5,6 +5,7 @@ use super::Clients;
 use super::keys::key_range;
 use super::stream_gate::StreamGate;
 use crate::metrics::{Count, count};
+use crate::protocols::console::Console;
 use crate::protocols::grpc::{CallOutcome, Method, RequestContext, Responder, Router, Status};
 use crate::runtime::client_load::{ClientLoad, Limit, Pass, Rules, Selector, truncated};
 use crate::runtime::reactor;
@@ -19,7 +20,6 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::health::health_methods;
 use reeve_api::journalpb::journal_methods;
-use reeve_console::GUARD_HEADER;
 use reeve_platform::log::Level;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -273,7 +273,7 @@ impl Clients {
             let remaining = deadline.saturating_duration_since(Instant::now());
             deadline.checked_sub(MAX_DEADLINE_MARGIN.min(remaining / 5))
         });
-        let is_console = context.metadata().get_bytes(GUARD_HEADER).is_some();
+        let is_console = Console::has_sent(context);
         let give_up_at = give_up_at.or(is_console.then(|| Instant::now() + MAX_CONSOLE_WAIT));
 
         let mut passes = Vec::new();
