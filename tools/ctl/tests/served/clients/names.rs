@@ -9,7 +9,7 @@ use reeve_testing::watch::WatchStream;
 
 #[test]
 fn hostile_names_and_keys_stay_text() {
-    const USER: &str = "a\x1b[2J\u{9b}\n\u{202e}b";
+    const USER: &str = "a\x1b[2J\u{9b}\n\u{202e}z";
     let site = Site::start(1, &[]).with_users(&[USER]);
     let mut client = site.connect(0, USER);
     let request = super::watch_request("/\x1b]0;title\x07\n/");
@@ -36,7 +36,7 @@ fn hostile_names_and_keys_stay_text() {
     printed += &site.members[0].run(&[super::ROOT, "doctor"]).stdout;
 
     assert!(
-        !printed.contains('\u{202e}') && !printed.contains("\nb"),
+        !printed.contains('\u{202e}') && !printed.contains("\nz"),
         "{printed:?}"
     );
     printed += &site.members[0].process.stderr.lines_so_far().concat();
