@@ -50,6 +50,7 @@ pub mod pages;
 mod planted;
 pub mod rows;
 pub mod seccomp;
+pub mod settings;
 pub mod snapshot;
 mod sync;
 pub mod value;

@@ -18,6 +18,7 @@ use crate::command::{Header, RequestId};
 use crate::mvcc::{Mixer, State};
 use crate::pages::Outcome;
 use crate::rows::{Writer, bad_record};
+use crate::settings::StoredSettings;
 use std::fmt;
 
 const CONTENTS: &[u8] = b"origin/contents";
@@ -157,7 +158,7 @@ pub fn save_start(store: &mut impl Writer, term: u64, unique: &[u8]) -> Outcome<
     save(store, START, hash)
 }
 
-/// Records the digest of a store that was restored or imported: its history, revisions, leases, users, roles and whether
+/// Records the digest of a store that was restored or imported: its history, revisions, leases, users, roles, settings and whether
 /// authentication is enabled. The hosts of one restore may have different releases, so the input must never change.
 #[derive(Debug, Default)]
 pub struct ContentsTask {
@@ -182,6 +183,10 @@ impl ContentsTask {
         let (state, mut hash) = (State::load(store)?, self.hash);
         let history = state.digest.value.cast_signed();
         hash.numbers([history, state.revision, state.compacted]);
+        // Members with different settings would disagree on whether a change of settings succeeds.
+        if let settings @ 1.. = StoredSettings::load(store)?.hash() {
+            hash.numbers([settings.cast_signed()]);
+        }
         save(store, CONTENTS, hash).map(drop)
     }
 

@@ -35,6 +35,8 @@ pub const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 /// In [`META`]: the cluster's identity and predecessors (`journalpb.ClusterLineage`). Only Reeve writes it, and etcd ignores it.
 pub const LINEAGE: &[u8] = b"reeveLineage";
+/// In [`META`]: the cluster's settings (`settingspb.ClusterSettings`). Only Reeve writes it, and etcd ignores it.
+pub const SETTINGS: &[u8] = b"reeveSettings";
 /// In [`AUTH`]: one byte, 1 if authentication is enabled.
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 /// In [`AUTH`]: the auth revision (8 bytes, big-endian).

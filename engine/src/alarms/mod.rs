@@ -50,6 +50,7 @@ impl Effect {
             | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)
             | Body::Auth(_)
+            | Body::Settings(_)
             | Body::Downgrade(_) => Effect::None,
             Body::Put(_)
             | Body::DeleteRange(_)

@@ -1,9 +1,11 @@
-//! Commands that change cluster state: member attributes, the cluster version, downgrades and alarms.
+//! Commands that change cluster state: member attributes, the cluster version, downgrades, settings and alarms.
 
 use bytes::Bytes;
 
 use super::{Applied, Applier, Context};
-use crate::command::{AlarmChange, Body, Command, IDENTITY_FORMAT, LeaseCheckpoints, TimeMark};
+use crate::command::{
+    AlarmChange, Body, Command, IDENTITY_FORMAT, LeaseCheckpoints, ReplaceSettings, TimeMark,
+};
 use crate::jump::{Jump, JumpState};
 use crate::lineage::Lineage;
 use crate::members;
@@ -11,6 +13,7 @@ use crate::mvcc::{Revision, save_bump};
 use crate::origin::{START_HEADER, save_start};
 use crate::pages::Outcome;
 use crate::rows::{Refusal, Step, Writer};
+use crate::settings::StoredSettings;
 
 impl Applier {
     /// Stores the cluster's identity, unless it is 0. Through the digest, it tells two restores of one snapshot apart. An identity
@@ -26,6 +29,24 @@ impl Applier {
             self.scratch.changed.numbers([identity.cast_signed()]);
         }
         Ok(())
+    }
+
+    fn replace_settings(
+        &mut self,
+        store: &mut impl Writer,
+        change: ReplaceSettings<'_>,
+    ) -> Outcome<Result<Applied, Refusal>> {
+        if change.expected_hash != self.settings.hash() {
+            return Ok(Err(Refusal::SettingsChanged));
+        }
+
+        let settings = StoredSettings::new(change.encoded);
+        settings.save(store)?;
+        self.scratch
+            .changed
+            .numbers([settings.hash().cast_signed()]);
+        self.settings = settings;
+        Ok(Ok(Applied::Settings))
     }
 
     /// As the effect of the next entry, raises the revision and marks all earlier ones as compacted. Unless `identity` is 0, it
@@ -50,7 +71,7 @@ impl Applier {
 }
 
 impl<W: Writer> Context<'_, W> {
-    /// Applies a command that sets member attributes, the cluster version or the downgrade target.
+    /// Applies a command that sets member attributes, the cluster version, the downgrade target or the settings.
     pub(super) fn set_members(&mut self, command: &Bytes) -> Outcome<Step<Applied>> {
         // The command was already parsed successfully when the task was created.
         let parsed = Command::parse(command);
@@ -87,7 +108,8 @@ impl<W: Writer> Context<'_, W> {
             Ok(Body::Downgrade(downgrade)) => Ok(Applied::Downgrade(members::set_downgrade(
                 self.store, &downgrade,
             )?)),
-            _ => unreachable!("expected a member attributes, cluster version or downgrade command"),
+            Ok(Body::Settings(change)) => self.applier.replace_settings(self.store, change)?,
+            _ => unreachable!("expected a command that changes the `members` tree"),
         };
         Ok(match applied {
             Ok(applied) => Step::Done(applied),

@@ -32,6 +32,7 @@ use crate::mvcc::{
 use crate::origin::{self, LogOrigin};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
+use crate::settings::StoredSettings;
 use crate::value::StoredValue;
 use auth::CommandAuthorization;
 use deletes::Deletes;
@@ -50,6 +51,7 @@ pub struct Applier {
     alarms: AlarmTable,
     auth: AuthState,
     identity: u64,
+    settings: StoredSettings,
     /// The contents and the start of the [`LogOrigin`].
     origin: (u64, u64),
     jump_state: Option<JumpState>,
@@ -71,6 +73,7 @@ impl Applier {
             alarms: AlarmTable::load(view)?,
             auth: AuthState::load(view)?,
             identity: crate::members::load_identity(view)?,
+            settings: StoredSettings::load(view)?,
             origin: origin::load(view)?,
             jump_state: JumpState::load(view)?,
             permission_cache: PermissionCache::default(),
@@ -100,6 +103,12 @@ impl Applier {
     #[must_use]
     pub fn identity(&self) -> u64 {
         self.identity
+    }
+
+    /// The cluster's settings after the last finished command.
+    #[must_use]
+    pub fn settings(&self) -> &StoredSettings {
+        &self.settings
     }
 
     /// Whether a revision jump is due, or which entry made the last one.
@@ -287,7 +296,7 @@ enum Work {
     LeaseRevoke(LeaseRevoke, Deletes),
     /// Stores these lease checkpoints, and then sets the cluster version.
     LeaseCheckpoints(std::vec::IntoIter<LeaseCheckpoint>),
-    /// Sets member attributes, the cluster version or the downgrade target.
+    /// Sets member attributes, the cluster version, the downgrade target or the settings.
     Members,
     Alarm(AlarmChange),
     Auth(AuthChange),
@@ -330,9 +339,10 @@ impl ApplyTask {
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),
             Body::LeaseCheckpoints(body) => Work::LeaseCheckpoints(body.checkpoints.into_iter()),
-            Body::MemberAttributes(_) | Body::ClusterVersion(_) | Body::Downgrade(_) => {
-                Work::Members
-            }
+            Body::MemberAttributes(_)
+            | Body::ClusterVersion(_)
+            | Body::Downgrade(_)
+            | Body::Settings(_) => Work::Members,
             Body::Alarm(change) => Work::Alarm(change),
             Body::Auth(_) => Work::Auth(AuthChange::default()),
         };

@@ -64,6 +64,8 @@ pub enum Applied {
     ClusterVersion(AgreedVersion),
     /// The resulting downgrade target, if any.
     Downgrade(Option<String>),
+    /// The cluster's settings were replaced.
+    Settings,
     /// A configuration change entry changed the membership.
     MembersChanged,
     /// The alarm is now active. It may have been active before.
@@ -111,8 +113,9 @@ pub(super) fn mix_outcome(mixer: &mut Mixer, applied: &Applied) {
         | Applied::DeleteRange { .. }
         | Applied::Txn { .. }
         | Applied::Compacted { .. }
-        // The rows that an auth command wrote have already been hashed.
+        // The rows that these commands wrote have already been hashed.
         | Applied::Auth { .. }
+        | Applied::Settings
         | Applied::TooLargeToAnswer
         | Applied::MembersChanged => {}
     }

@@ -43,7 +43,7 @@ impl<'a> Need<'a> {
             }) => needs.write_lease(*id),
             // A user who is logging in has no permissions yet. The password was checked before the command was proposed.
             Body::Auth(AuthCommand::Authenticate { .. }) => needs.all.push(Need::Current),
-            Body::Auth(_) => needs.all.push(Need::Root),
+            Body::Auth(_) | Body::Settings(_) => needs.all.push(Need::Root),
             // Members propose these commands themselves. Those that a client can request are authorized before they are proposed.
             Body::LeaseRevoke(_)
             | Body::LeaseGrant(_)

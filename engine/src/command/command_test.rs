@@ -4,7 +4,8 @@ use super::{
     Access, Alarm, AlarmCause, AlarmChange, AuthCommand, Body, ClusterVersion, Command,
     CommandError, Compact, Compare, CompareTarget, DeleteRange, Encoder, Header, LeaseCheckpoint,
     LeaseCheckpoints, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes, Operation,
-    Permission, Put, RangeRequest, Relation, RequestId, Secret, SortOrder, SortTarget, Txn, size,
+    Permission, Put, RangeRequest, Relation, ReplaceSettings, RequestId, Secret, SortOrder,
+    SortTarget, Txn, size,
 };
 
 const HEADER: Header<'_> = Header {
@@ -118,6 +119,11 @@ fn bodies() -> Vec<Body<'static>> {
         Body::LeaseCheckpoints(LeaseCheckpoints {
             checkpoints: vec![LeaseCheckpoint::reset(-2)],
             cluster_version: ClusterVersion::default(),
+        }),
+        Body::Settings(ReplaceSettings::default()),
+        Body::Settings(ReplaceSettings {
+            expected_hash: u64::MAX,
+            encoded: b"settings",
         }),
         Body::Alarm(AlarmChange::default()),
         Body::Alarm(AlarmChange {

@@ -7,13 +7,13 @@ use flatbuffers::{
 
 use super::schema::{
     IDENTIFIER, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
-    lease_grant, lease_revoke, member_attributes, operation, put, range, txn,
+    lease_grant, lease_revoke, member_attributes, operation, put, range, settings, txn,
 };
 use super::{
     AlarmCause, AlarmChange, Body, ClusterVersion, CommandError, Compact, Compare, CompareTarget,
     DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH,
-    MemberAttributes, Operation, Put, RangeRequest, Relation, SortOrder, SortTarget, Txn,
-    ValueEncoding, auth,
+    MemberAttributes, Operation, Put, RangeRequest, Relation, ReplaceSettings, SortOrder,
+    SortTarget, Txn, ValueEncoding, auth,
 };
 use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
@@ -181,6 +181,7 @@ impl Encoder {
             Body::Alarm(body) => (command::ALARM, self.write_alarm(body)),
             Body::Auth(body) => (command::AUTH, auth::write(&mut self.builder, body)),
             Body::Downgrade(body) => (command::DOWNGRADE, self.write_downgrade(body)),
+            Body::Settings(body) => (command::SETTINGS, self.write_settings(body)),
         })
     }
 
@@ -432,6 +433,17 @@ impl Encoder {
         builder.push_slot(alarm::KIND, body.alarm.kind, 0);
         builder.push_slot(alarm::MEMBER, body.alarm.member, 0);
         builder.push_slot(alarm::FLAGS, flags, 0);
+        builder.end_table(start)
+    }
+
+    fn write_settings(&mut self, body: &ReplaceSettings<'_>) -> Table {
+        let encoded = self.write_optional_bytes(body.encoded);
+        let builder = &mut self.builder;
+        let start = builder.start_table();
+        builder.push_slot(settings::EXPECTED_HASH, body.expected_hash, 0);
+        if let Some(encoded) = encoded {
+            builder.push_slot_always(settings::ENCODED, encoded);
+        }
         builder.end_table(start)
     }
 

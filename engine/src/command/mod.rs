@@ -56,8 +56,12 @@ pub const MAX_TXN_DEPTH: usize = 256;
 /// every member can read it.
 ///
 /// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades, 5 packed values, 6 the dense page layout, 7 the
-/// cluster identity and 8 lease checkpoints.
-pub const COMMAND_FORMAT: u64 = 8;
+/// cluster identity, 8 lease checkpoints and 9 the cluster's settings.
+pub const COMMAND_FORMAT: u64 = 9;
+
+/// The first format with the cluster's settings. A cluster enters it only when a setting is changed, so that it can go back to
+/// release 0.8.0 until then.
+pub const SETTINGS_FORMAT: u64 = 9;
 
 /// The first format with alarms.
 pub const ALARM_FORMAT: u64 = 2;
@@ -139,6 +143,8 @@ pub enum Body<'a> {
     Auth(AuthCommand<'a>),
     /// Starts or ends a downgrade. Requires cluster support for [`DOWNGRADE_FORMAT`].
     Downgrade(Downgrade<'a>),
+    /// Replaces the cluster's settings. Requires cluster support for [`SETTINGS_FORMAT`].
+    Settings(ReplaceSettings<'a>),
 }
 
 /// Writes one key.
@@ -363,6 +369,15 @@ pub struct ClusterVersion<'a> {
 pub struct Downgrade<'a> {
     /// The target cluster version, such as `3.6.0`. Empty if the downgrade has ended.
     pub target: &'a [u8],
+}
+
+/// Replaces the cluster's [settings](crate::settings), unless another command has changed them first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplaceSettings<'a> {
+    /// The [hash](crate::settings::StoredSettings::hash) of the settings that the proposer has read.
+    pub expected_hash: u64,
+    /// The new settings; empty if none is set.
+    pub encoded: &'a [u8],
 }
 
 /// Raises or clears an alarm.

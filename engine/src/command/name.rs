@@ -17,6 +17,7 @@ impl Body<'_> {
             Self::MemberAttributes(_) => "ClusterMemberAttrSet",
             Self::ClusterVersion(_) => "ClusterVersionSet",
             Self::Downgrade(_) => "DowngradeInfoSet",
+            Self::Settings(_) => "SettingsSet",
             Self::Alarm(_) => "Alarm",
             Self::Auth(command) => command.name(),
         }

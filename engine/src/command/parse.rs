@@ -6,13 +6,13 @@ use crate::value::StoredValue;
 
 use super::schema::{
     self, Fields, Node, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
-    lease_grant, lease_revoke, member_attributes, operation, put, range, txn,
+    lease_grant, lease_revoke, member_attributes, operation, put, range, settings, txn,
 };
 use super::{
     Alarm, AlarmCause, AlarmChange, Body, ClusterVersion, Command, Compact, Compare, CompareTarget,
     DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseCheckpoints, LeaseGrant, LeaseRevoke,
-    MAX_TXN_DEPTH, MemberAttributes, Operation, Put, RangeRequest, Relation, RequestId, SortOrder,
-    SortTarget, Txn, auth,
+    MAX_TXN_DEPTH, MemberAttributes, Operation, Put, RangeRequest, Relation, ReplaceSettings,
+    RequestId, SortOrder, SortTarget, Txn, auth,
 };
 
 /// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
@@ -142,6 +142,10 @@ fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
         command::AUTH => Body::Auth(auth::read(body()?)?),
         command::DOWNGRADE => Body::Downgrade(Downgrade {
             target: body()?.bytes(downgrade::TARGET),
+        }),
+        command::SETTINGS => Body::Settings(ReplaceSettings {
+            expected_hash: body()?.unsigned(settings::EXPECTED_HASH),
+            encoded: body()?.bytes(settings::ENCODED),
         }),
         _ => return Err(unknown("Command.body", member)),
     })

@@ -184,6 +184,13 @@ pub(super) mod downgrade {
     pub(in super::super) const TARGET: VOffsetT = slot(0);
 }
 
+/// Fields of `Settings`.
+pub(super) mod settings {
+    use super::{VOffsetT, slot};
+    pub(in super::super) const EXPECTED_HASH: VOffsetT = slot(0);
+    pub(in super::super) const ENCODED: VOffsetT = slot(1);
+}
+
 /// Fields of `Command`, and the members of its union.
 pub(super) mod command {
     use super::{VOffsetT, slot};
@@ -207,6 +214,7 @@ pub(super) mod command {
     pub(in super::super) const ALARM: u8 = 9;
     pub(in super::super) const AUTH: u8 = 10;
     pub(in super::super) const DOWNGRADE: u8 = 11;
+    pub(in super::super) const SETTINGS: u8 = 12;
 }
 
 struct PutTable;
@@ -223,6 +231,7 @@ struct ClusterVersionTable;
 struct AlarmTable;
 struct AuthTable;
 struct DowngradeTable;
+struct SettingsTable;
 struct CommandTable;
 
 impl Verifiable for PutTable {
@@ -415,6 +424,16 @@ impl Verifiable for DowngradeTable {
     }
 }
 
+impl Verifiable for SettingsTable {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
+        v.visit_table(pos)?
+            .visit_field::<u64>("expected_hash", settings::EXPECTED_HASH, false)?
+            .visit_field::<Bytes<'_>>("encoded", settings::ENCODED, false)?
+            .finish();
+        Ok(())
+    }
+}
+
 impl Verifiable for CommandTable {
     fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
@@ -463,6 +482,9 @@ fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Veri
         command::AUTH => v.verify_union_variant::<ForwardsUOffset<AuthTable>>("Auth", pos),
         command::DOWNGRADE => {
             v.verify_union_variant::<ForwardsUOffset<DowngradeTable>>("Downgrade", pos)
+        }
+        command::SETTINGS => {
+            v.verify_union_variant::<ForwardsUOffset<SettingsTable>>("Settings", pos)
         }
         _ => Ok(()),
     }

@@ -30,6 +30,7 @@ pub fn quota_cost(body: &Body<'_>) -> u64 {
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
+        | Body::Settings(_)
         | Body::Downgrade(_) => 0,
     }
 }
@@ -75,6 +76,7 @@ pub fn needs_space(body: &Body<'_>) -> bool {
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
+        | Body::Settings(_)
         | Body::Downgrade(_) => false,
     }
 }
@@ -109,6 +111,7 @@ pub fn message_bytes(body: &Body<'_>) -> usize {
         // This ignores the tag and length of each string, since auth requests are far below the limit.
         Body::Auth(command) => command.text_bytes(),
         Body::Downgrade(downgrade) => bytes_field(downgrade.target) + flag_field(true),
+        Body::Settings(settings) => bytes_field(settings.encoded),
     }
 }
 

@@ -8,6 +8,7 @@
 //! "version"                           the cluster version                    cluster version commands
 //! "downgrade"                         the downgrade's target version         downgrade commands
 //! "identity"                          a random number, 8 bytes               cluster version commands from format 7 on
+//! "settings"                          see `crate::settings`                  settings commands
 //! ```
 //!
 //! Only applied entries write these rows, so all members have the same ones. Other threads read them from the published state like

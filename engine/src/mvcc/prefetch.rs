@@ -52,6 +52,7 @@ pub fn prefetch_keys(
         | Body::ClusterVersion(_)
         | Body::Alarm(_)
         | Body::Auth(_)
+        | Body::Settings(_)
         | Body::Downgrade(_) => {}
     }
     Ok(())

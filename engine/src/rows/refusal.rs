@@ -49,6 +49,9 @@ pub enum Refusal {
     /// A leader proposed this revocation of an expired lease, but the entry was appended in another term. No client waits for it.
     #[error("lease expiry was proposed in another term")]
     StaleTerm,
+    /// Another command has changed the cluster's settings since the proposer read them.
+    #[error("the settings were changed concurrently")]
+    SettingsChanged,
     /// The member does not exist or was removed.
     #[error("member not found")]
     MemberNotFound,

@@ -10,4 +10,5 @@ pub mod metrics;
 pub mod names;
 pub mod process;
 pub mod signals;
+pub mod size;
 pub mod systemd;

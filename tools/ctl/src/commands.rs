@@ -37,6 +37,7 @@ mod records;
 mod removal;
 mod replace;
 mod session;
+mod setting;
 mod snapshot;
 mod targets;
 mod txn;
@@ -78,6 +79,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::MoveLeader { args } => maintenance::move_leader(context, &args).await,
         Command::Downgrade { command } => maintenance::downgrade(context, command).await,
         Command::Snapshot { command } => snapshot::run(context, command).await,
+        Command::Setting { command } => setting::run(context, command).await,
         Command::Backup(options) => archive::run(context, options).await,
         Command::Undo(options) => undo::run(context, &options).await,
         Command::Audit(options) => audit::run(context, &options).await,

@@ -9,6 +9,7 @@ mod offline;
 mod recovery;
 #[cfg(test)]
 mod reorder_test;
+mod setting;
 mod usage;
 
 pub(crate) use client_admin::{ClientCommand, ClientOrder, LimitClient, ListClients, LogLevel};
@@ -17,6 +18,7 @@ pub(crate) use recovery::{
     Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, History, LiveLeases,
     RevisionsArgument, Time, Undo,
 };
+pub(crate) use setting::SettingCommand;
 pub(crate) use usage::{suggest_commands, usage_error};
 
 pub(crate) use added::{

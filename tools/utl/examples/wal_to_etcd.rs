@@ -89,6 +89,7 @@ fn request(data: &[u8]) -> Outcome<RaftRequest> {
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
         | Body::Auth(_)
+        | Body::Settings(_)
         | Body::Downgrade(_) => {}
     }
     Ok(request)

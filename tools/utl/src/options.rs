@@ -229,6 +229,9 @@ pub(crate) struct Restore {
     /// Mark all revisions up to the new one as compacted (required with --bump-revision).
     #[arg(long)]
     pub(crate) mark_compacted: bool,
+    /// Do not restore the cluster's settings, prefix quotas and permanent client limits.
+    #[arg(long, conflicts_with = "output_snapshot")]
+    pub(crate) drop_settings: bool,
     #[command(flatten)]
     pub(crate) backup: BackupOptions,
 }
@@ -248,7 +251,7 @@ pub(crate) struct BackupOptions {
     /// Rehearse the restore in $TMPDIR and print its result, without touching --data-dir.
     #[arg(long, conflicts_with = "output_snapshot")]
     pub(crate) dry_run: bool,
-    /// The restored cluster does not replace the original: restores and checks ignore its backups.
+    /// The restored cluster does not replace the original: restores and checks ignore its backups, and no setting compacts it.
     #[arg(long, conflicts_with = "output_snapshot")]
     pub(crate) drill: bool,
     #[command(flatten)]

@@ -10,6 +10,8 @@ use crate::options::{Restore, single_argument};
 use crate::page_file;
 use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
+use reeve_api::settingspb::{ClusterSettings, Retention};
+use reeve_client::settings::summary;
 use reeve_datadir::NewDirectory;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::layout;
@@ -17,7 +19,7 @@ use reeve_datadir::names::RESTORING;
 use reeve_engine::jump::JumpState;
 use reeve_import::contents::{ImportSummary, import_database, import_without_bump};
 use reeve_import::etcd::EtcdMember;
-use reeve_import::{lineage, restored_term};
+use reeve_import::{lineage, restored_term, settings};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +31,7 @@ pub(crate) const CORRUPT_ALARM: &str =
 struct Filled {
     /// The revision, and the number of changes.
     contents: String,
-    /// What happens to the revision when the cluster starts.
+    /// The settings with which the cluster starts, and what happens to its revision.
     outlook: String,
     /// The command's output.
     report: String,
@@ -38,10 +40,11 @@ struct Filled {
 /// The step that runs after the file's history has been imported.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PostImport<'a> {
-    /// Sets the revision, and continues the file's lineage.
+    /// Sets the revision, and continues the file's lineage and settings.
     Restore {
         revision: NewRevision,
         is_drill: bool,
+        drops_settings: bool,
     },
     /// Replays the entries in this etcd member's WAL that are not yet in its database.
     ReplayWal(&'a EtcdMember),
@@ -59,7 +62,11 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
     let (is_drill, wal) = (options.backup.drill, options.wal_dir.as_deref());
-    let post_import = PostImport::Restore { revision, is_drill };
+    let post_import = PostImport::Restore {
+        revision,
+        is_drill,
+        drops_settings: options.drop_settings,
+    };
     let needs_conversion = point_in_time::needs_conversion(path, &options.backup)?;
     if let Some(output) = &options.backup.output_snapshot {
         return point_in_time::write_snapshot(path, &options.backup, output);
@@ -217,6 +224,52 @@ fn import(
     Ok(imported)
 }
 
+/// Gives the store the snapshot's settings, and returns the lines that report them.
+fn restore_settings(
+    file: &SnapshotFile,
+    store: &mut NewStore<'_>,
+    post_import: PostImport<'_>,
+) -> Result<String, Failure> {
+    let PostImport::Restore {
+        is_drill,
+        drops_settings,
+        ..
+    } = post_import
+    else {
+        return Ok(String::new());
+    };
+    let saved = settings::read(file)?;
+    let none = ClusterSettings::default();
+
+    let dropped = if drops_settings {
+        saved.clone()
+    } else if is_drill {
+        // A drill exists to be inspected, and a retention would discard its history as it ages.
+        ClusterSettings {
+            retention: saved
+                .retention
+                .filter(|retention| *retention != Retention::default()),
+            compact_by_space: saved.compact_by_space.filter(|switch| switch.is_on),
+            ..none.clone()
+        }
+    } else {
+        none.clone()
+    };
+    let kept = saved.change(&dropped, &none);
+    settings::write(store, &kept)?;
+
+    let lines = [
+        ("restored", &kept, " (--drop-settings omits them)"),
+        ("dropped", &dropped, ""),
+    ];
+    let lines = lines
+        .into_iter()
+        .filter(|(_, settings, _)| **settings != none);
+    Ok(lines
+        .map(|(verb, settings, hint)| format!("{verb} settings: {}{hint}\n", summary(settings)))
+        .collect())
+}
+
 fn fill(
     directory: &NewDirectory,
     file: &SnapshotFile,
@@ -230,10 +283,10 @@ fn fill(
         PostImport::Restore { revision, .. } => (revision, restored_term()),
         PostImport::ReplayWal(_) => (NewRevision::Kept, 0),
     };
+    let mut outlook = restore_settings(file, &mut store, post_import)?;
     let mut imported = import(file, &mut store, initial_cluster, revision)?;
-    let mut outlook = String::new();
     if let PostImport::Restore { is_drill, .. } = post_import {
-        outlook = revision.describe(imported.revision);
+        outlook += &revision.describe(imported.revision);
         let mut source = lineage::read(file)?;
         if source.is_drill && !is_drill {
             warn("the backup is of a drill, but without --drill the restored cluster is not one");

@@ -569,6 +569,7 @@ fn reply(applied: &Applied) -> Reply {
         },
         Applied::MemberAttributes(_)
         | Applied::ClusterVersion(_)
+        | Applied::Settings
         | Applied::Downgrade(_)
         | Applied::MembersChanged
         | Applied::AlarmRaised(_)

@@ -180,6 +180,7 @@ impl Model {
             | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)
             | Body::Auth(_)
+            | Body::Settings(_)
             | Body::Downgrade(_) => {
                 unreachable!("the model does not support members, alarms or users")
             }

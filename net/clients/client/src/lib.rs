@@ -8,6 +8,7 @@ mod connection;
 mod grpc;
 mod http;
 mod insecure_tls;
+pub mod settings;
 mod size;
 mod text;
 

@@ -77,6 +77,7 @@ impl Lookahead {
             | Body::MemberAttributes(_)
             | Body::ClusterVersion(_)
             | Body::LeaseCheckpoints(_)
+            | Body::Settings(_)
             | Body::Downgrade(_)
             | Body::Alarm(_) => {}
         }

@@ -23,6 +23,7 @@ pub mod new_store;
 pub mod origin;
 mod packed_history;
 pub mod rollback;
+pub mod settings;
 pub mod snapshot_file;
 pub mod switch;
 mod term;

@@ -21,6 +21,7 @@ const PROTO_FILES: &[&str] = &[
     "v3lockpb/lock.proto",
     "v3electionpb/election.proto",
     "journalpb/journal.proto",
+    "settingspb/settings.proto",
     "health/health.proto",
     "leasepb/lease.proto",
 ];

@@ -80,6 +80,11 @@ generated!(
     "mvccpb"
 );
 generated!(
+    /// The settings of a cluster. etcd does not have this service.
+    settingspb,
+    "settingspb"
+);
+generated!(
     /// Leader election.
     v3electionpb,
     "v3electionpb"
@@ -92,6 +97,7 @@ generated!(
 
 pub mod policy;
 pub mod schema;
+pub mod settings;
 
 #[cfg(test)]
 mod lib_test;

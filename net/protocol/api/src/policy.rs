@@ -10,6 +10,7 @@ use crate::etcdserverpb::{
 use crate::health::health_methods as health;
 use crate::journalpb::{journal_methods as journal, lineage_methods as lineage};
 use crate::schema::METHODS;
+use crate::settingspb::settings_methods as settings;
 use crate::v3electionpb::election_methods as election;
 use crate::v3lockpb::lock_methods as lock;
 use Forwarding::{KeepAlive, NonRetryable, Retryable, ServerStream, Watch};
@@ -178,6 +179,9 @@ pub const POLICIES: &[Policy] = &[
     row(journal::REVISION_TIMES,      User,    Confirmed,   Voters, None,               None, &[]),
     // A snapshot client uses this linearizable read to confirm that a learner is current.
     row(lineage::GET,                 User,    Confirmed,   Any,    None,               None, &[]),
+
+    row(settings::GET,                Root,    NotOutdated, Any,    None,               None, &[]),
+    row(settings::CHANGE,             Root,    Confirmed,   Voters, None,               None, &[]),
 ];
 
 const fn row(

@@ -2,6 +2,8 @@
 
 use super::settings::Config;
 use super::url::Url;
+use reeve_api::settings::DEFAULT_QUOTA_BYTES;
+use reeve_api::settingspb::{ClusterSettings, Quota, Retention};
 use reeve_node::AutoCompaction;
 use reeve_platform::duration::format_duration;
 use reeve_platform::log::LogValue;
@@ -9,18 +11,36 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// The default space quota, which is the same as etcd's.
-const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-
 /// The name and value of a log field.
 type Field = (&'static str, Box<dyn LogValue>);
 
 impl Config {
-    /// The space quota in effect; 0 if there is none.
+    /// The space quota that the flags set; 0 if there is none.
     pub(crate) fn quota_bytes(&self) -> u64 {
         match self.storage.quota_backend_bytes {
             0 => DEFAULT_QUOTA_BYTES,
             bytes => u64::try_from(bytes).unwrap_or(0),
+        }
+    }
+
+    /// The flags that a setting of the cluster can override, where they differ from their defaults.
+    pub(crate) fn overridable_flags(&self) -> ClusterSettings {
+        let retention = |mode| match mode {
+            AutoCompaction::Periodic(age) => Retention {
+                milliseconds: age.as_nanos().div_ceil(1_000_000) as u64,
+                revisions: 0,
+            },
+            AutoCompaction::Revision(revisions) => Retention {
+                milliseconds: 0,
+                revisions,
+            },
+        };
+        let bytes = self.quota_bytes();
+
+        ClusterSettings {
+            quota: (self.storage.quota_backend_bytes != 0).then_some(Quota { bytes }),
+            retention: self.auto_compaction().unwrap_or_default().map(retention),
+            ..ClusterSettings::default()
         }
     }
 

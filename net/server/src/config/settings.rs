@@ -112,7 +112,7 @@ group! {
         "max-txn-ops" = "128" => max_txn_ops: u64;
 
         /// Maximum size of a client request in bytes.
-        "max-request-bytes" = "1572864" => max_request_bytes: u64;
+        "max-request-bytes" = "1572864" => max_request_bytes: u64, value::size;
 
         /// Maximum number of concurrent streams per client connection (capped at 16384).
         "max-concurrent-streams" = "4294967295" => max_concurrent_streams: u32, value::max_streams;
@@ -203,8 +203,8 @@ group! {
 group! {
     /// The size of the store, its history and its disk I/O.
     storage: StorageConfig {
-        /// Raise the NOSPACE alarm when the data in use exceeds this many bytes (0 means 2 GiB, negative disables the quota).
-        "quota-backend-bytes" = "0" => quota_backend_bytes: i64;
+        /// Raise the NOSPACE alarm when the data in use exceeds this size, such as 8GiB (0 means 2 GiB, negative disables the quota).
+        "quota-backend-bytes" = "0" => quota_backend_bytes: i64, value::size;
 
         /// Unit of --auto-compaction-retention: 'periodic' for a duration, 'revision' for a number of revisions.
         "auto-compaction-mode" = "periodic" => auto_compaction_mode: String;
@@ -223,7 +223,7 @@ group! {
         /// Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of
         /// the memory limit, clamped to between 16 MiB and 1 GiB. The memory limit is the lowest of RAM, the cgroup limit and the
         /// RSS limit (ulimit -m).
-        "checkpoint-bytes" = "0" => checkpoint_bytes: u64;
+        "checkpoint-bytes" = "0" => checkpoint_bytes: u64, value::size;
 
         /// Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available,
         /// otherwise the thread pool).

@@ -7,6 +7,7 @@ use super::url::{Url, UrlError};
 use reeve_import::access::WiderAccess;
 use reeve_platform::duration::parse_duration;
 use reeve_platform::log::{Format, Level};
+use reeve_platform::size::parse_size;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
@@ -142,6 +143,15 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, ValueError> {
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
         _ => Err(ValueError::Syntax),
     }
+}
+
+/// Parses a number of bytes, which can have a unit as in `8GiB`.
+pub(super) fn size<T: TryFrom<i128>>(text: &str) -> Result<T, ValueError> {
+    parse_number(text).or_else(|error| {
+        let has_unit = text.ends_with(char::is_alphabetic);
+        let bytes = parse_size(text).ok().filter(|_| has_unit).ok_or(error)?;
+        T::try_from(i128::from(bytes)).map_err(|_| ValueError::OutOfRange)
+    })
 }
 
 fn optional_number(text: &str) -> Result<Option<u64>, ValueError> {

@@ -7,8 +7,8 @@ use super::{
 };
 use std::time::Duration;
 
-/// etcd's operation names. The last one covers all other operations.
-const OPERATIONS: [&str; 24] = [
+/// etcd's operation names, and Reeve's for a change of settings. The last one covers all other operations.
+const OPERATIONS: [&str; 25] = [
     "Put",
     "Txn",
     "DeleteRange",
@@ -20,6 +20,7 @@ const OPERATIONS: [&str; 24] = [
     "ClusterMemberAttrSet",
     "ClusterVersionSet",
     "DowngradeInfoSet",
+    "SettingsSet",
     "Authenticate",
     "AuthEnable",
     "AuthDisable",

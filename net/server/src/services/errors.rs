@@ -186,6 +186,7 @@ impl From<Refusal> for Status {
             Refusal::Corrupt => corrupt(),
             Refusal::NoSpace => no_space(),
             Refusal::Auth(refusal) => refusal.into(),
+            Refusal::SettingsChanged => Status::new(Code::Aborted, refusal.to_string()),
             Refusal::StaleTerm => Status::internal("the lease expiry was proposed in another term"),
         }
     }

@@ -29,6 +29,7 @@ mod queues;
 mod range;
 mod readings;
 mod require_leader;
+mod settings;
 mod slow;
 mod stream_guard;
 mod survey;
@@ -82,6 +83,7 @@ pub(crate) fn serve(
     election::register(&mut router, &queues);
     clients::register(&mut router, clients);
     journal::register(&mut router, handle);
+    settings::register(&mut router, handle);
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);

@@ -1,20 +1,17 @@
-//! Lease checkpoints, and the command format that they need.
+//! Lease checkpoints.
 
 use std::time::Duration;
 
 use crate::members::{Cluster, Plan};
 use reeve_api::etcdserverpb::{self as pb, lease_methods};
-use reeve_engine::command::LEASE_CHECKPOINT_FORMAT;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
-use reeve_testing::server::Launch;
 use reeve_testing::tier::{self, Tier};
 use reeve_testing::{programs, run, scheduler, wait_until};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const LEASE: i64 = 7;
 const TTL: i64 = 3600;
-const GATE_OFF: &str = "--feature-gates=LeaseCheckpoint=false";
 
 fn grant(endpoint: &str) {
     let request = pb::LeaseGrantRequest {
@@ -92,42 +89,4 @@ fn a_lease_keeps_its_time_through_a_leader_change_and_a_restart_of_all_members()
         .iter()
         .for_each(|member| assert!(member.wait_until_ready()));
     assert!((TTL - 300..TTL - 2).contains(&remaining(&mut cluster)));
-}
-
-#[test]
-fn only_turning_checkpoints_off_keeps_the_previous_format() {
-    let test = "only_turning_checkpoints_off_keeps_the_previous_format";
-    if !cfg!(debug_assertions) || !programs::only_for_reeve(test) {
-        return reeve_testing::skip(&format!(
-            "{test}: only a debug build can simulate a release"
-        ));
-    }
-    let _permit = scheduler::shared();
-    let previous = (LEASE_CHECKPOINT_FORMAT - 1).to_string();
-
-    let mut server = Launch::under_test().argument(GATE_OFF).start();
-    grant(&server.endpoint());
-    server.terminate();
-    let older = server
-        .launch()
-        .environment("REEVE_COMMAND_FORMAT", &previous);
-    older.clone().start().terminate();
-
-    let gate_on = "--feature-gates=LeaseCheckpoint=true";
-    let mut gated = server.launch().argument(gate_on).start();
-    wait_until!(
-        WAIT_TIMEOUT,
-        checkpoints(&gated.endpoint()) > 0.0,
-        "no checkpoint"
-    );
-    gated.terminate();
-    let exit = older.run_until_exit();
-    assert!(
-        exit.stderr.contains("start this member with the release"),
-        "{}",
-        exit.stderr
-    );
-
-    // This release still reads the data without the gate.
-    server.restart();
 }

@@ -143,7 +143,8 @@ impl State {
                     *revision <= change.entry.revision
                 }
                 Some(Effect::AuthChanged(change)) => self.apply_auth(change).is_some(),
-                None => true,
+                // Each change holds all settings, so it follows from any state.
+                Some(Effect::Settings(_)) | None => true,
             }
     }
 

@@ -7,13 +7,16 @@ use crate::options::{Audit, Format, Time};
 use crate::output::{Text, print, print_stderr};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use prost::Message as _;
 use reeve_api::journalpb::entry::Effect;
 use reeve_api::journalpb::{AuthChanged, Entry};
 use reeve_api::lease_to_hex;
 use reeve_api::mvccpb::KeyValue;
+use reeve_api::settingspb::ClusterSettings;
 use reeve_backup::archive::{
     Archive, ArchiveError, Change, History, Target, describe_step, describe_time, format_time,
 };
+use reeve_client::settings::summary;
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
@@ -195,6 +198,11 @@ fn effect_row(effect: &Effect) -> Row {
         }
         Effect::Compacted(revision) => {
             ("compact", vec![("compacted", revision.to_string().into())])
+        }
+        Effect::Settings(encoded) => {
+            let settings = ClusterSettings::decode(encoded.clone());
+            let text = settings.as_ref().map_or_else(ToString::to_string, summary);
+            ("setting", vec![("settings", text.into())])
         }
         Effect::AuthChanged(change) => return auth_row(change),
     };

@@ -45,6 +45,7 @@ pub(super) fn restore(options: &Restore) -> Failure {
     let amount = options.bump_revision_exactly;
     command.args(amount.map(|amount| format!("--bump-revision-exactly={amount}")));
     command.args(options.drill.then_some("--drill"));
+    command.args(options.drop_settings.then_some("--drop-settings"));
     run_quietly(command.arg("--").args(&options.files))
 }
 

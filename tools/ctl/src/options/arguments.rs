@@ -71,6 +71,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
+    /// Shows and changes the quota and automatic compaction of all members (requires the root role)
+    Setting {
+        #[command(subcommand)]
+        command: super::SettingCommand,
+    },
     /// Takes verified backups: once, on a schedule or continuously
     Backup(super::Backup),
     /// Reverts some revisions, or puts keys back to an earlier state, as new writes

@@ -65,6 +65,15 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("backup status", "reevectl backup status /var/backups/reeve"),
     ("backup verify", "reevectl backup verify /var/backups/reeve"),
     ("backup adopt", "reevectl backup adopt /var/backups/reeve"),
+    ("setting list", "reevectl setting list"),
+    (
+        "setting set",
+        "reevectl setting set quota-backend-bytes 8GiB",
+    ),
+    (
+        "setting reset",
+        "reevectl setting reset quota-backend-bytes",
+    ),
     ("undo", "reevectl undo app/ --revisions=1042"),
     ("audit", "reevectl audit /var/backups/reeve app/ --since=1h"),
     ("move-leader", "reevectl move-leader 8e9e05c52164694d"),

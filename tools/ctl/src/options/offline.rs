@@ -39,6 +39,9 @@ pub(crate) struct Restore {
     /// The original cluster stays in service, so the new cluster's backups must not replace its backups
     #[arg(long)]
     pub(crate) drill: bool,
+    /// Do not restore the cluster's settings, prefix quotas and permanent client limits
+    #[arg(long)]
+    pub(crate) drop_settings: bool,
     /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, default_value_t = 0)]
     initial_memory_map_size: u64,

@@ -20,6 +20,7 @@ mod released;
 mod revert;
 mod revert_random;
 mod s3;
+mod settings;
 mod slips;
 mod status;
 mod tools;

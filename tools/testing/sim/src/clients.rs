@@ -391,6 +391,7 @@ fn response_of(applied: Applied) -> Response {
         | Applied::LeaseRevoked { revision, .. } => Response::Done { revision },
         Applied::MemberAttributes(_)
         | Applied::ClusterVersion(_)
+        | Applied::Settings
         | Applied::Downgrade(_)
         | Applied::MembersChanged
         | Applied::AlarmRaised(_)

@@ -75,6 +75,7 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         }
         Body::Alarm(change) => word(line, "alarm").text("change", format!("{change:?}")),
         Body::Auth(auth) => word(line, "auth").text("change", describe_auth(auth)),
+        Body::Settings(settings) => word(line, "settings").bytes("encoded", settings.encoded),
         Body::Downgrade(downgrade) => word(line, "downgrade").bytes("target", downgrade.target),
     }
 }

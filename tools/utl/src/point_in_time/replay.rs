@@ -20,8 +20,9 @@ use reeve_engine::disk::FileDisk;
 use reeve_engine::lease::{LeaseRow, lease_row_key, load_lease, save_lease};
 use reeve_engine::lineage::Lineage;
 use reeve_engine::mvcc::{EtcdRecord, HistoryImport, KeyValue, Revision, State};
+use reeve_engine::settings::StoredSettings;
 use reeve_import::contents::import_database;
-use reeve_import::lineage;
+use reeve_import::{lineage, settings};
 use std::path::Path;
 
 pub(super) struct Replay<'a> {
@@ -42,6 +43,7 @@ impl<'a> Replay<'a> {
         // The result is exported as a snapshot, whose members no restore uses.
         let cluster = InitialCluster::new(&Membership::default())?;
         let mut store = NewStore::create(disk, pages, cluster.identity())?;
+        settings::write(&mut store, &settings::read(snapshot)?)?;
         import_database(snapshot, &mut store, cluster.members(), 0, &mut |_| {})?;
         // A snapshot of release 0.3.0 does not have the identity.
         let source = Lineage {
@@ -133,6 +135,11 @@ impl<'a> Replay<'a> {
                 self.state.compacted = self.state.compacted.max(*revision);
                 self.save_revisions()?;
                 self.store.compact(self.state.compacted)?;
+                Ok(true)
+            }
+            Some(Effect::Settings(encoded)) => {
+                let settings = StoredSettings::new(encoded);
+                self.store.change(|store| settings.save(store))?;
                 Ok(true)
             }
             Some(Effect::AuthChanged(change)) if revokes_dropped_permission(change) => Ok(true),

@@ -187,6 +187,12 @@ impl<D: Disk> Node<D> {
         self.storage.pipeline.agreed_format()
     }
 
+    /// The cluster's settings, as of the applied index.
+    #[must_use]
+    pub fn settings(&self) -> &reeve_engine::settings::StoredSettings {
+        self.storage.pipeline.applier().settings()
+    }
+
     /// The random number that tells this cluster from every other one, even from another restore of the same snapshot with the same
     /// cluster ID. It is 0 until all members support it.
     #[must_use]

@@ -7,7 +7,7 @@ use super::jump;
 use super::time_marks::TimeMarks;
 use crate::NodeOptions;
 use crate::apply::Pipeline;
-use reeve_engine::command::{Body, ClusterVersion, IDENTITY_FORMAT};
+use reeve_engine::command::{Body, ClusterVersion, IDENTITY_FORMAT, SETTINGS_FORMAT};
 use reeve_engine::jump::floor_at;
 use reeve_engine::members::MemberTable;
 use reeve_engine::origin::START_HEADER;
@@ -32,11 +32,14 @@ pub(crate) struct VersionProposals {
 }
 
 /// The format that a leader should propose, if any, given that the leader itself supports formats up to `own_format`: the highest
-/// format that all members support. A member that has never started is assumed to run the oldest release.
+/// format that all members support, below that of settings. A member that has never started is assumed to run the oldest release.
 fn format_to_propose(table: &MemberTable, own_format: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let common_format = formats.min().unwrap_or(FIRST_FORMAT);
-    let wanted = common_format.max(FIRST_FORMAT).min(own_format);
+    let wanted = common_format
+        .max(FIRST_FORMAT)
+        .min(own_format)
+        .min(SETTINGS_FORMAT - 1);
     let agreed = table.version.as_ref().map_or(0, |version| version.format);
     (wanted > agreed).then_some(wanted)
 }
@@ -134,5 +137,12 @@ mod tests {
         assert_eq!(format_to_propose(&table(&[3, 3, 3], 1), 2), Some(2));
         assert_eq!(format_to_propose(&table(&[2, 2, 2], 2), 2), None);
         assert_eq!(format_to_propose(&table(&[1, 2, 2], 2), 2), None);
+    }
+
+    #[test]
+    fn the_format_of_settings_is_never_entered_by_itself() {
+        assert_eq!(format_to_propose(&table(&[9, 9, 9], 7), 9), Some(8));
+        assert_eq!(format_to_propose(&table(&[9, 9, 9], 8), 9), None);
+        assert_eq!(format_to_propose(&table(&[9, 9, 9], 9), 9), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Cluster, write_until_log_is_truncated};
 use bytes::Bytes;
-use reeve_engine::command::{Body, COMMAND_FORMAT, Compact, LeaseGrant, LeaseRevoke};
+use reeve_engine::command::{ALARM_FORMAT, Body, COMMAND_FORMAT, Compact, LeaseGrant, LeaseRevoke};
 use reeve_node::Node;
 use reeve_raft::{ChangeKind, MemberId};
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ fn agree_on_format(cluster: &mut Cluster) {
     }
     cluster.wait_until(|cluster| {
         let mut members = cluster.members.values();
-        members.all(|member| member.node.agreed_format() == COMMAND_FORMAT)
+        members.all(|member| member.node.agreed_format() >= ALARM_FORMAT)
     });
 }
 

@@ -1,7 +1,7 @@
 //! Members use about the same space, whether they applied the writes or received a snapshot.
 
 use super::{Cluster, write_until_log_is_truncated};
-use reeve_engine::command::{Body, COMMAND_FORMAT, Operation, Put, Txn};
+use reeve_engine::command::{Body, LEASE_CHECKPOINT_FORMAT, Operation, Put, Txn};
 use reeve_raft::MemberId;
 use std::path::Path;
 
@@ -59,7 +59,11 @@ impl Cluster {
 #[test]
 fn a_snapshot_gets_the_layout_that_the_cluster_allows() {
     const KEY_PREFIXES_AND_DENSE: u8 = 2 | 8;
-    for (format, features) in [(4, 0), (5, 2), (COMMAND_FORMAT, KEY_PREFIXES_AND_DENSE)] {
+    for (format, features) in [
+        (4, 0),
+        (5, 2),
+        (LEASE_CHECKPOINT_FORMAT, KEY_PREFIXES_AND_DENSE),
+    ] {
         let mut cluster = small_store_cluster(1, 0);
         let leader = cluster.leader().unwrap();
         cluster.agree_on(format);
@@ -90,7 +94,7 @@ fn defragmentation_converts_the_keys_of_an_earlier_format() {
     let mut cluster = small_store_cluster(0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put_keys(leader);
-    cluster.agree_on(COMMAND_FORMAT);
+    cluster.agree_on(LEASE_CHECKPOINT_FORMAT);
     let before = cluster.used_bytes(leader);
     cluster.node(leader).defragment();
     cluster.wait_until(|cluster| !cluster.members[&leader].node.is_defragmenting());

@@ -14,6 +14,7 @@ use reeve_engine::lease::LeaseRow;
 use reeve_engine::members::{MemberRecord, MemberTable};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::Outcome;
+use reeve_engine::settings::StoredSettings;
 use serde_json::json;
 
 /// Keys and values.
@@ -109,10 +110,13 @@ pub(super) fn meta(view: &impl View, version: Version) -> Outcome<Rows> {
         rows.push((schema::STORAGE_VERSION.to_vec(), version.to_string().into()));
     }
     let lineage = crate::lineage::describe(view)?.encode_to_vec();
-    if !lineage.is_empty() {
-        rows.push((schema::LINEAGE.to_vec(), lineage));
+    let settings = StoredSettings::load(view)?.encoded().to_vec();
+    if !lineage.is_empty() || !settings.is_empty() {
         let revision = state.revision.to_be_bytes().to_vec();
         rows.push((SNAPSHOT_REVISION.to_vec(), revision));
+    }
+    for (key, value) in [(schema::LINEAGE, lineage), (schema::SETTINGS, settings)] {
+        rows.extend((!value.is_empty()).then(|| (key.to_vec(), value)));
     }
     if state.compacted > 0 {
         let compacted = RevisionKey {

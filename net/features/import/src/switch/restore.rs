@@ -6,6 +6,7 @@ use crate::contents::{bump_of_restore, import_database, import_without_bump};
 use crate::election::{Imported, Stage};
 use crate::lineage;
 use crate::new_store::NewStore;
+use crate::settings;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use reeve_datadir::names::PAGES;
@@ -40,6 +41,7 @@ impl Switch {
         let pages = self.staging().join(PAGES);
         let mut disk = threaded_disk(&pages)?;
         let mut store = NewStore::create(&mut disk, &pages, self.identity())?;
+        settings::write(&mut store, &settings::read(&source.file)?)?;
         let summary = match bump_of_restore(&source.file)? {
             Some(_) => import_without_bump(&source.file, &mut store, &members, progress)?,
             None => import_database(&source.file, &mut store, &members, 0, progress)?,

@@ -58,7 +58,7 @@ pub struct Entry {
     #[prost(message, optional, tag = "12")]
     pub clock_change: ::core::option::Option<ClockChange>,
     /// What the entry changed besides keys.
-    #[prost(oneof = "entry::Effect", tags = "8, 9, 10, 11")]
+    #[prost(oneof = "entry::Effect", tags = "8, 9, 10, 11, 13")]
     pub effect: ::core::option::Option<entry::Effect>,
 }
 /// Nested message and enum types in `Entry`.
@@ -74,6 +74,9 @@ pub mod entry {
         Compacted(i64),
         #[prost(message, tag = "11")]
         AuthChanged(super::AuthChanged),
+        /// All settings of the cluster after a change, as an encoded `settingspb.ClusterSettings`.
+        #[prost(bytes, tag = "13")]
+        Settings(::prost::bytes::Bytes),
     }
 }
 /// A step of the leader's clock, or the change to the clock of a new leader.

@@ -881,6 +881,7 @@ pub static JOURNALPB_ENTRY: Message = Message { name: "journalpb.Entry", fields:
     Field { number: 9, name: "lease_revoked", json_name: "leaseRevoked", kind: Kind::Message(&JOURNALPB_LEASEREVOKED), is_list: false, oneof: Some("journalpb.Entry.effect") },
     Field { number: 10, name: "compacted", json_name: "compacted", kind: Kind::Int64, is_list: false, oneof: Some("journalpb.Entry.effect") },
     Field { number: 11, name: "auth_changed", json_name: "authChanged", kind: Kind::Message(&JOURNALPB_AUTHCHANGED), is_list: false, oneof: Some("journalpb.Entry.effect") },
+    Field { number: 13, name: "settings", json_name: "settings", kind: Kind::Bytes, is_list: false, oneof: Some("journalpb.Entry.effect") },
     Field { number: 12, name: "clock_change", json_name: "clockChange", kind: Kind::Message(&JOURNALPB_CLOCKCHANGE), is_list: false, oneof: None },
 ] };
 /// `journalpb.ClockChange`
@@ -961,6 +962,54 @@ pub static JOURNALPB_CLUSTERLINEAGE: Message = Message { name: "journalpb.Cluste
     Field { number: 2, name: "predecessors", json_name: "predecessors", kind: Kind::Uint64, is_list: true, oneof: None },
     Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, is_list: false, oneof: None },
     Field { number: 4, name: "is_drill", json_name: "isDrill", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `settingspb.ClusterSettings`
+pub static SETTINGSPB_CLUSTERSETTINGS: Message = Message { name: "settingspb.ClusterSettings", fields: &[
+    Field { number: 1, name: "quota", json_name: "quota", kind: Kind::Message(&SETTINGSPB_QUOTA), is_list: false, oneof: None },
+    Field { number: 2, name: "retention", json_name: "retention", kind: Kind::Message(&SETTINGSPB_RETENTION), is_list: false, oneof: None },
+    Field { number: 3, name: "compact_by_space", json_name: "compactBySpace", kind: Kind::Message(&SETTINGSPB_SWITCH), is_list: false, oneof: None },
+    Field { number: 4, name: "prefix_quotas", json_name: "prefixQuotas", kind: Kind::Message(&SETTINGSPB_PREFIXQUOTA), is_list: true, oneof: None },
+    Field { number: 5, name: "client_limits", json_name: "clientLimits", kind: Kind::Message(&CLIENTSPB_LIMIT), is_list: true, oneof: None },
+] };
+/// `settingspb.Quota`
+pub static SETTINGSPB_QUOTA: Message = Message { name: "settingspb.Quota", fields: &[
+    Field { number: 1, name: "bytes", json_name: "bytes", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `settingspb.Retention`
+pub static SETTINGSPB_RETENTION: Message = Message { name: "settingspb.Retention", fields: &[
+    Field { number: 1, name: "milliseconds", json_name: "milliseconds", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `settingspb.Switch`
+pub static SETTINGSPB_SWITCH: Message = Message { name: "settingspb.Switch", fields: &[
+    Field { number: 1, name: "is_on", json_name: "isOn", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `settingspb.PrefixQuota`
+pub static SETTINGSPB_PREFIXQUOTA: Message = Message { name: "settingspb.PrefixQuota", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 2, name: "bytes", json_name: "bytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 3, name: "keys", json_name: "keys", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `settingspb.GetRequest`
+pub static SETTINGSPB_GETREQUEST: Message = Message { name: "settingspb.GetRequest", fields: &[
+    Field { number: 1, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `settingspb.GetResponse`
+pub static SETTINGSPB_GETRESPONSE: Message = Message { name: "settingspb.GetResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_list: false, oneof: None },
+    Field { number: 2, name: "cluster", json_name: "cluster", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+    Field { number: 3, name: "flags", json_name: "flags", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+    Field { number: 4, name: "effective", json_name: "effective", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+] };
+/// `settingspb.ChangeRequest`
+pub static SETTINGSPB_CHANGEREQUEST: Message = Message { name: "settingspb.ChangeRequest", fields: &[
+    Field { number: 1, name: "reset", json_name: "reset", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+    Field { number: 2, name: "set", json_name: "set", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+] };
+/// `settingspb.ChangeResponse`
+pub static SETTINGSPB_CHANGERESPONSE: Message = Message { name: "settingspb.ChangeResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_list: false, oneof: None },
+    Field { number: 2, name: "cluster", json_name: "cluster", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
 ] };
 /// `grpc.health.v1.HealthCheckRequest`
 pub static GRPC_HEALTH_V1_HEALTHCHECKREQUEST: Message = Message { name: "grpc.health.v1.HealthCheckRequest", fields: &[
@@ -1057,6 +1106,8 @@ pub static METHODS: &[Method] = &[
     Method { path: "/journalpb.Journal/RevisionAt", request: &JOURNALPB_REVISIONATREQUEST, response: &JOURNALPB_REVISIONATRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/journalpb.Journal/RevisionTimes", request: &JOURNALPB_REVISIONTIMESREQUEST, response: &JOURNALPB_REVISIONTIMESRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/journalpb.Lineage/Get", request: &JOURNALPB_LINEAGEREQUEST, response: &JOURNALPB_LINEAGERESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/settingspb.Settings/Get", request: &SETTINGSPB_GETREQUEST, response: &SETTINGSPB_GETRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/settingspb.Settings/Change", request: &SETTINGSPB_CHANGEREQUEST, response: &SETTINGSPB_CHANGERESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Check", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/List", request: &GRPC_HEALTH_V1_HEALTHLISTREQUEST, response: &GRPC_HEALTH_V1_HEALTHLISTRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Watch", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: true },

@@ -1,8 +1,7 @@
 //! The versions of the Raft command encoding that this process reads and advertises. Members of adjacent releases can run in one
 //! cluster, because no member writes a format that another has not advertised.
 
-use crate::config::Config;
-use reeve_engine::command::{COMMAND_FORMAT, LEASE_CHECKPOINT_FORMAT};
+use reeve_engine::command::COMMAND_FORMAT;
 
 /// The highest command format that this process can read.
 pub(crate) fn command_format() -> u64 {
@@ -11,17 +10,6 @@ pub(crate) fn command_format() -> u64 {
         return host.command_format();
     }
     simulated_release().unwrap_or(COMMAND_FORMAT)
-}
-
-/// The highest command format to which this member lets its cluster move. Lease checkpoints end the way back to 0.6.0, so a
-/// member that has turned them off does not offer their format.
-pub(super) fn advertised_format(config: &Config) -> u64 {
-    match command_format() {
-        LEASE_CHECKPOINT_FORMAT if !config.member.feature_gates.lease_checkpoint() => {
-            LEASE_CHECKPOINT_FORMAT - 1
-        }
-        format => format,
-    }
 }
 
 /// In builds with debug assertions, `REEVE_COMMAND_FORMAT` lets tests simulate another release. Release builds ignore it.

@@ -1,7 +1,7 @@
 //! Publishes this member's attributes (name, client URLs and command format) to the cluster after each start, and requests the
 //! promotion of a rebuilt member.
 
-use super::command_format::advertised_format;
+use super::command_format::command_format;
 use crate::config::{Config, Url};
 use crate::replica::auth::Proposer;
 use crate::replica::failure::Failure;
@@ -25,7 +25,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
         member: handle.identity.member,
         name: config.member.name.as_bytes(),
         client_urls: joined.as_bytes(),
-        format: advertised_format(config),
+        format: command_format(),
     });
     let own = format!("{:x}", handle.identity.member);
     loop {

@@ -38,6 +38,7 @@ fn effect(body: &Body<'_>) -> Option<Effect> {
         })),
         Body::Compact(compact) => Some(Effect::Compacted(compact.revision)),
         Body::Auth(command) => auth_change(command).map(Effect::AuthChanged),
+        Body::Settings(change) => Some(Effect::Settings(Bytes::copy_from_slice(change.encoded))),
         // A watch reports the key changes.
         Body::Put(_) | Body::DeleteRange(_) | Body::Txn(_) => None,
         // A restored cluster has its own members, version and alarms.

@@ -4,8 +4,11 @@ pub(crate) mod freeze;
 mod hash_cache;
 mod quota_exemption;
 mod rollback;
+mod settings;
 mod space_alarm;
 mod stall;
+
+pub(crate) use settings::Settings;
 
 use crate::metrics::{Count, TimedDisk, count};
 use crate::replica::failure::Failure;
@@ -56,6 +59,7 @@ pub(crate) struct Published {
     file_bytes: AtomicU64,
     used_bytes: AtomicU64,
     quota_bytes: AtomicU64,
+    settings: Mutex<Arc<Settings>>,
     /// The disk is full, so requests that grow the store are rejected.
     no_space: AtomicBool,
     /// Applying entries is stalled because the disk is full.
@@ -154,6 +158,7 @@ impl Published {
     pub(crate) fn new(quota_bytes: u64) -> Self {
         Published {
             quota_bytes: AtomicU64::new(quota_bytes),
+            settings: Mutex::default(),
             activity: Activity::default(),
             foreign: ForeignPeers::default(),
             diverged_members: Mutex::default(),

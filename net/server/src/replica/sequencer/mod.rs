@@ -14,6 +14,7 @@ mod peers;
 mod proposals;
 mod reactors;
 mod scheduler;
+mod settings;
 mod task;
 mod timing;
 mod tokens;

@@ -17,6 +17,7 @@ use super::pages::Pages;
 use super::peers::Peers;
 use super::proposals::{Proposal, Proposals};
 use super::reactors::Reactors;
+use super::settings::SettingsWatch;
 use super::timing::Timing;
 use super::tokens::Tokens;
 use super::{LeaseQuery, ReadKind, Reply, Submission, ToReactor, consensus};
@@ -33,6 +34,7 @@ use crate::replica::published::{NodeStatus, Published};
 use crate::replica::scrubber::Scrubber;
 use crate::replica::store_reader::StoreReplacements;
 use crate::runtime::reactor::{self, MailboxReceiver, MailboxSender, Priority, Watched};
+use reeve_api::settingspb::ClusterSettings;
 use reeve_engine::members::MemberRecord;
 use reeve_node::{Node, NodeError, Turn, TurnStage};
 use std::future::poll_fn;
@@ -75,6 +77,8 @@ pub(crate) struct SequencerSetup {
     pub(crate) election: Duration,
     /// `--follower-commit`.
     pub(crate) follower_commit: FollowerCommitPolicy,
+    /// The flags that the cluster's settings can override.
+    pub(crate) flags: ClusterSettings,
     /// Whether `--checkpoint-bytes` is set, so that dirty pages do not follow the memory limit.
     pub(crate) has_fixed_checkpoints: bool,
     /// Called for each entry that was slow to apply.
@@ -100,11 +104,12 @@ pub(crate) struct Sequencer {
     timing: Timing,
     monitors: Monitors,
     memory: MemoryWatch,
+    settings: SettingsWatch,
 }
 
 impl Sequencer {
     /// Creates the sequencer for a started node, on the current thread's reactor.
-    pub(crate) fn new(node: Node<TimedDisk>, setup: SequencerSetup) -> std::io::Result<Self> {
+    pub(crate) fn new(mut node: Node<TimedDisk>, setup: SequencerSetup) -> std::io::Result<Self> {
         let disk = Watched::new(node.disk().as_fd().try_clone_to_owned()?);
         let timing = Timing::start(disk, setup.tick);
         let now = timing.start;
@@ -113,6 +118,7 @@ impl Sequencer {
         Ok(Sequencer {
             turn: turn_with_measurements(),
             published: Arc::clone(&setup.published),
+            settings: SettingsWatch::start(setup.flags, &mut node, &setup.published),
             reactors: Reactors::new(setup.submissions, setup.reactors, setup.events),
             proposals: Proposals::new(setup.published, setup.timeout, setup.election, now),
             lease_batches: LeaseBatches::new(setup.election, now),
@@ -433,6 +439,8 @@ impl Sequencer {
 
     /// Sends this turn's results to the reactors.
     fn dispatch(&mut self) {
+        self.settings.check(&mut self.node, &self.published);
+
         // The status comes first, so that a client that gets a response also sees the new status.
         // It also precedes the events, so that a watch stream sees every auth change before the events that follow it.
         let auth_before = self.published.auth();

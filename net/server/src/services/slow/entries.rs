@@ -52,6 +52,7 @@ fn body(body: &Body<'_>, to: &mut String) {
         }
         Body::Auth(_) => to.push_str("auth"),
         Body::Alarm(_) => to.push_str("alarm"),
+        Body::Settings(_) => to.push_str("settings_set"),
         Body::Downgrade(_) => to.push_str("downgrade_info_set"),
         Body::MemberAttributes(_) => to.push_str("cluster_member_attr_set"),
         Body::LeaseCheckpoints(_) => to.push_str("lease_checkpoint"),

@@ -25,7 +25,7 @@ fn a_restored_cluster_is_upgraded_and_rolled_back() {
         return;
     };
     let new = programs::under_test();
-    // Without lease checkpoints, the cluster agrees on an older command format than both releases know.
+    // Without lease checkpoints, 0.8.0 starts with an older command format than both releases know.
     let plan = Plan::new(3).program(old.clone()).without_proxies();
     let mut cluster =
         plan.start_with(|_, launch| launch.argument("--feature-gates=LeaseCheckpoint=false"));

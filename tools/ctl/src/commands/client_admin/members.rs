@@ -1,4 +1,4 @@
-//! Calls the Clients service on every member, and keeps track of the members that are missed. This needs no quorum.
+//! Calls a method on every member, and keeps track of the members that are missed. This needs no quorum.
 
 use crate::client::Client;
 use crate::context::Context;
@@ -19,12 +19,12 @@ use tonic::{Code, Status};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The members of a cluster.
-pub(super) struct Members {
+pub(in crate::commands) struct Members {
     /// The name and a client of each member that has responded to every call so far.
     reached: Vec<(String, Client)>,
     missed: Vec<(String, Failure)>,
     timeout: Duration,
-    pub(super) is_json: bool,
+    pub(in crate::commands) is_json: bool,
 }
 
 fn describe(status: Status) -> Failure {
@@ -74,7 +74,7 @@ async fn connect(context: &Context, id: u64, urls: Vec<String>) -> Result<Client
 }
 
 impl Members {
-    pub(super) async fn connect(context: &Context) -> Result<Self, Failure> {
+    pub(in crate::commands) async fn connect(context: &Context) -> Result<Self, Failure> {
         let (display, globals) = (context.display()?, &context.globals);
         if !matches!(
             display.format,
@@ -125,7 +125,7 @@ impl Members {
     }
 
     /// Calls all members at once, with a request that takes `duration`. Returns their names and responses, and fails if there is none.
-    pub(super) async fn call<Response: Message + Default>(
+    pub(in crate::commands) async fn call<Response: Message + Default>(
         &mut self,
         method: &'static str,
         request: &impl Message,
@@ -165,7 +165,7 @@ impl Members {
     }
 
     /// The names of the members that have responded.
-    pub(super) fn names(&self) -> String {
+    pub(in crate::commands) fn names(&self) -> String {
         Vec::from_iter(self.reached.iter().map(|(name, _)| name.as_str())).join(", ")
     }
 
@@ -179,7 +179,7 @@ impl Members {
     }
 
     /// Prints the result in the chosen format, and names the members that were missed.
-    pub(super) fn print(&self, text: &str, mut json: Value) {
+    pub(in crate::commands) fn print(&self, text: &str, mut json: Value) {
         if self.is_json {
             let missed = self.missed.iter();
             let missed =
@@ -194,7 +194,11 @@ impl Members {
     }
 
     /// Like [`print`](Self::print), for a change. It fails if a member was missed.
-    pub(super) fn report_change(&self, text: &str, json: Value) -> Result<(), Failure> {
+    pub(in crate::commands) fn report_change(
+        &self,
+        text: &str,
+        json: Value,
+    ) -> Result<(), Failure> {
         self.print(text, json);
         if self.missed.is_empty() {
             Ok(())

@@ -7,6 +7,8 @@ mod print;
 
 pub(super) use control::set_log_level;
 
+pub(super) use members::Members;
+
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::options::ClientCommand;

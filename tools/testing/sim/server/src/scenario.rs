@@ -3,7 +3,7 @@
 use crate::checks::User;
 use crate::clients::kv::{read_every_member, use_every_member};
 use crate::clients::{Client, auth, bulk, demanding, flood, kv, leases, operator, watches};
-use crate::options::{Fault, LeaseCheckpoints, SeedProperty};
+use crate::options::{Fault, SeedProperty};
 use crate::platform::Machine;
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
@@ -11,7 +11,7 @@ use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
 use crate::world::{Phase, World};
 use crate::{faults, liveness, lost_disks, recovery};
 use async_task::Task;
-use reeve_engine::command::COMMAND_FORMAT;
+use reeve_engine::command::{COMMAND_FORMAT, LEASE_CHECKPOINT_FORMAT};
 use std::rc::Rc;
 
 /// The time for the remaining faults to end, for a lost member to be replaced, and for all members to serve again.
@@ -156,8 +156,12 @@ async fn inject_faults(world: &Rc<World>) -> Vec<Task<()>> {
 async fn start(world: &Rc<World>) {
     let options = &world.options;
     let upgrades = options.faults.contains(&Fault::Upgrade);
-    let format = COMMAND_FORMAT - u64::from(options.lease_checkpoints == LeaseCheckpoints::Off);
-    world.bootstrap_cluster(format - u64::from(upgrades));
+    // An upgrade starts below the last format that a cluster enters by itself.
+    world.bootstrap_cluster(if upgrades {
+        LEASE_CHECKPOINT_FORMAT - 1
+    } else {
+        COMMAND_FORMAT
+    });
     if options.storage.has_auto_compaction {
         world.history.borrow_mut().compaction_requested = i64::MAX;
     }

@@ -1,7 +1,7 @@
 //! The settings that the host changes while the node runs, as its watchers, memory, quota and round trips change. All others are
 //! [options](crate::NodeOptions).
 
-use crate::node::Node;
+use crate::node::{AutoCompaction, CompactionSchedule, Node};
 use reeve_engine::disk::Disk;
 use reeve_raft::FollowerCommit;
 
@@ -31,6 +31,14 @@ impl<D: Disk> Node<D> {
     /// Reports the bytes that are left of the space quota, or 0 if there is none. The fewer they are, the more a sweep slows writers.
     pub fn set_free_quota(&mut self, bytes: u64) {
         self.storage.sweep_debt.set_free_quota(bytes);
+    }
+
+    /// Changes the retention of automatic compaction. `None` turns it off.
+    pub fn set_auto_compaction(&mut self, mode: Option<AutoCompaction>) {
+        if mode != self.options.auto_compaction {
+            self.options.auto_compaction = mode;
+            self.auto_compaction = mode.map(CompactionSchedule::new);
+        }
     }
 
     /// Sets this member's part in follower commit, which is off by default.

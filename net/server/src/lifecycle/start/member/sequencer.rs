@@ -138,6 +138,7 @@ impl Member {
             timeout: self.settings.timeout,
             election: self.settings.election,
             follower_commit: self.config.raft.follower_commit,
+            flags: self.config.overridable_flags(),
             has_fixed_checkpoints: self.config.storage.checkpoint_bytes != 0,
             on_slow_entry: {
                 let limit = self.settings.slow_apply;

@@ -17,11 +17,14 @@ impl Member {
         handle: &Rc<SequencerHandle>,
     ) -> Option<V2Api> {
         let (handle, published) = (Rc::clone(handle), Arc::clone(&handle.published));
-        let quota = self.config.quota_bytes();
+        let space = move || {
+            let quota = published.quota_bytes();
+            (quota != 0).then(|| (published.used_bytes(), quota))
+        };
         Some(V2Api {
             service: self.v2.clone()?,
             status: Rc::new(move || status(&handle)),
-            space: Rc::new(move || (quota != 0).then(|| (published.used_bytes(), quota))),
+            space: Rc::new(space),
             expires_keys: setup.index == client_reactors(setup.count).start,
         })
     }

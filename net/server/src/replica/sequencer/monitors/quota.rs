@@ -23,8 +23,8 @@ impl QuotaMonitor {
         }
         if self.logged == 100 {
             crate::warn!(
-                "the space quota is exceeded: writes that grow the store are rejected; delete keys and compact, or raise \
-                 --quota-backend-bytes",
+                "the space quota is exceeded: writes that grow the store are rejected; delete keys and compact, or raise the quota \
+                 with `reevectl setting set quota-backend-bytes`",
                 "quota-size-bytes" => quota,
                 "in-use-bytes" => used,
             );
