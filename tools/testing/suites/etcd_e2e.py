@@ -4,7 +4,7 @@
 Needs Go, curl, unshare and ip. REEVE_BIN, REEVECTL_BIN and REEVEUTL_BIN name the programs (default: a release build).
 
 Each test runs in its own network namespace with only loopback. The command fails unless the tests that fail or are
-skipped are exactly those that docs/compatibility.md lists.
+skipped are exactly those that etcd_e2e.md lists.
 """
 
 import argparse
@@ -31,7 +31,7 @@ SAMPLE_CONFIG = "etcd.conf.yml.sample"
 
 # These tests measure latency or start hundreds of processes, so they run one at a time.
 RUN_ALONE = ("TestWatchDelay", "TestCurlV3_MaxStreams")
-# Tests that depend on one of etcd's own tools. docs/compatibility.md gives the reasons.
+# Tests that depend on one of etcd's own tools. etcd_e2e.md gives the reasons.
 ETCD_TOOLS = {
     "TestCtlV3GetRevokedCRL": "etcdctl",
     "TestCtlV3GetRevokedCRLGRPCOnly": "etcdctl",
@@ -43,7 +43,7 @@ WITHOUT_COMPRESSION = ("TestHTTPHealthHandler", "TestHTTPLivezReadyzHandler")
 
 @dataclass(frozen=True)
 class Listed:
-    """A test or subtest that the compatibility page lists. The entry covers all its subtests that have this status."""
+    """A test or subtest that etcd_e2e.md lists. The entry covers all its subtests that have this status."""
 
     pattern: str
     status: str
@@ -57,7 +57,7 @@ class Listed:
 
 def read_listed() -> list[Listed]:
     statuses = {"Fails": "FAIL", "Skipped": "SKIP"}
-    page = (ROOT / "docs/compatibility.md").read_text()
+    page = (ROOT / "tools/testing/suites/etcd_e2e.md").read_text()
     rows = re.findall(r"^\| (`Test[^|]+) \| (Fails|Skipped) \| [^|]+ \|$", page, re.MULTILINE)
     return [Listed(pattern, statuses[result]) for tests, result in rows for pattern in re.findall(r"`(.+?)`", tests)]
 
@@ -133,7 +133,7 @@ def main() -> int:
     listed = read_listed()
     for entry in listed:
         if not any(entry.belongs_to(test) for test in all_tests):
-            sys.exit(f"docs/compatibility.md lists {entry.pattern}, which is not a test")
+            sys.exit(f"etcd_e2e.md lists {entry.pattern}, which is not a test")
     unexpected = set(UNEXPECTED.read_text().split()) if UNEXPECTED.exists() else set()
     tests = [test for test in all_tests if re.search(options.pattern, test) and (test in unexpected or not options.failed)]
     if not tests:
@@ -154,7 +154,7 @@ def main() -> int:
         print(*lines, f"  see {LOGS / test}.log", sep="\n")
     counts = Counter(summary_status(result) for result in results.values())
     print(f"{len(tests)} tests: {counts['PASS']} passed, {counts['FAIL']} failed, {counts['SKIP']} skipped in whole or in part")
-    print(f"{len(found)} tests differ from docs/compatibility.md")
+    print(f"{len(found)} tests differ from etcd_e2e.md")
     return 1 if found else 0
 
 
