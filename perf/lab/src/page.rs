@@ -1,7 +1,8 @@
 //! Generates the performance page and the README's figures from the results of one run.
 //!
 //! In the page's template, a line `$NAME NAME...` becomes the table and the methods of those benchmarks. `$host`, `$answer` and
-//! `$etcd_wins` are computed from the whole run, and each chart has a line of its own.
+//! `$etcd_wins` are computed from the whole run, and each chart has a line of its own. The benchmarks of the line `$others NAME...`
+//! are measured and ranked too, but only named.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,26 +22,39 @@ pub(crate) const RESULTS: &str = "perf/results";
 const PAGE: &str = "docs/performance.md";
 const README: &str = "README.md";
 /// The lines before the README's generated paragraphs, and the line after them.
+const CLAIMS_MARK: &str = "<!-- perf/run publish generates these claims. -->\n";
 const ANSWER_MARK: &str = "<!-- perf/run publish generates this answer. -->\n";
 const TABLE_MARK: &str = "<!-- perf/run publish generates this table. -->\n";
 const END_MARK: &str = "<!-- End of the generated text. -->";
 const HOST: &str = "$host";
 const ANSWER: &str = "$answer";
 const ETCD_WINS: &str = "$etcd_wins";
+const OTHERS: &str = "$others ";
 
 /// The rows of the README: the benchmark, the figure, and its title there.
 #[rustfmt::skip]
-const HEADLINES: [(&str, &str, &str); 10] = [
+const HEADLINES: [(&str, &str, &str); 13] = [
+    ("rates", "Three members, 10,000 puts/s: CPU per put, µs", "10,000 durable puts per second on three members: CPU per put, all members, µs"),
+    ("rates", "Three members, 10,000 puts/s: peak RSS, MB", "The same: peak memory, all members, MB"),
     ("sustained", "1,000 clients, with compaction: puts/s", "Durable puts per second on one member with compaction, 256-byte values, 1,000 clients"),
     ("gets", "1,000 clients: linearizable gets/s", "Linearizable gets per second on one member, 1,000 clients"),
     ("full", "100,000 pods, full rate: writes/s", "Kubernetes with 100,000 pods, watches and lists on one member: writes per second"),
     ("steady", "100,000 pods, 500 writes/s: database size, MB", "Kubernetes with 100,000 pods at 500 writes/s: database size, MB"),
     ("watchers", "Kubernetes at 100 writes/s, 4 reactors: CPU per write, all members, µs", "Kubernetes at 100 writes/s, with watches: CPU per write on three members, µs"),
+    ("zone-load", "2 ms apart, 1,000 puts/s and 1,000 gets/s: put p50, ms", "Put on three members that are 2 ms apart, with emulated cloud volumes, p50, ms"),
     ("floods", "Small flood: bystander's put p50, ms", "One client's put during another's flood of small puts, p50, ms"),
     ("failover", "Leader killed: median time to the next acknowledged write, ms", "Time from a crash of the leader's process to the next write, median, ms"),
     ("million", "1 million keys: time from a restart after SIGKILL to the first read, ms", "Restart after a crash with 1 million keys and a warm page cache, ms"),
     ("cluster", "Idle: CPU per member, ms/s", "Idle cluster with 18 MB of data: CPU per member, ms/s"),
     ("cluster", "Idle: anonymous memory per member, MB", "The same: anonymous memory per member, MB"),
+];
+
+/// The claims of the README's first screen: the benchmark, Reeve's figure, and the text that follows its value.
+#[rustfmt::skip]
+const CLAIMS: [(&str, &str, &str); 3] = [
+    ("sustained", "1,000 clients, with compaction: puts/s", "durable writes/s** on one member"),
+    ("rates", "Three members, 10,000 puts/s: p50, ms", "ms median latency** at 10,000 writes/s on three"),
+    ("failover", "Leader killed: median time to the next acknowledged write, ms", "ms failover** from a killed leader"),
 ];
 
 /// The benchmarks that the page shows, in the order of measurement.
@@ -58,7 +72,7 @@ fn published(template: &str) -> LabResult<Vec<&'static Benchmark>> {
     variables.extend(latency_chart::ALL.map(|chart| chart.variable));
     let lines = template.lines().filter(|line| !variables.contains(line));
     let names = lines
-        .filter_map(|line| line.strip_prefix('$'))
+        .filter_map(|line| line.strip_prefix(OTHERS).or(line.strip_prefix('$')))
         .flat_map(str::split_whitespace);
     let named = benchmarks::select(&Vec::from_iter(names))?;
     let is_named = |one: &&Benchmark| named.iter().any(|other| other.name == one.name);
@@ -105,6 +119,12 @@ fn expand(run: &Run, template: &str, variables: &[(&str, String)]) -> LabResult<
     for line in template.lines() {
         if let Some((_, value)) = variables.iter().find(|(name, _)| *name == line) {
             text += value;
+        } else if let Some(names) = line.strip_prefix(OTHERS) {
+            let others = benchmarks::select(&Vec::from_iter(names.split_whitespace()))?;
+            let items = others
+                .iter()
+                .map(|one| format!("- `{}`: {}", one.name, one.title));
+            text += &Vec::from_iter(items).join("\n");
         } else if let Some(names) = line.strip_prefix('$') {
             let names = Vec::from_iter(names.split_whitespace());
             text += &section(run, &benchmarks::select(&names)?);
@@ -147,11 +167,8 @@ fn generate(
     ]);
     let page = expand(&run, template, &variables)?;
 
-    let answer = format!(
-        "{}\nThe members and the load generator [share {} cores]({PAGE}#fixed-rates).",
-        answers[0], run.environment.processors,
-    );
-    replace_marked(&mut readme, ANSWER_MARK, &answer)?;
+    replace_marked(&mut readme, CLAIMS_MARK, &claims(&run))?;
+    replace_marked(&mut readme, ANSWER_MARK, &answers[0])?;
     replace_marked(&mut readme, TABLE_MARK, &headlines(&run, &ranking))?;
     Ok((page, readme))
 }
@@ -284,29 +301,60 @@ fn section(run: &Run, benchmarks: &[&Benchmark]) -> String {
             .trim_end()
             .to_owned();
     }
-    format!("{}\n{list}", table::markdown(&rows, Ranges::All))
+    format!("{}\n{list}", table::markdown(&rows, Ranges::OfFigures))
+}
+
+/// A figure for the README. Its absence is reported, because a partial run can be published.
+fn headline(run: &Run, benchmark: &str, figure: &str) -> Option<Row> {
+    let mut rows = table::rows(&run.measurements, benchmark).into_iter();
+    let row = rows.find(|row| row.name == figure);
+    if row.is_none() {
+        print_line(format!(
+            "the README leaves out {figure:?}, which the run lacks"
+        ));
+    }
+    row
+}
+
+/// One sentence with the [`CLAIMS`] that Reeve met in every round.
+fn claims(run: &Run) -> String {
+    let claims = CLAIMS.iter().filter_map(|(benchmark, figure, text)| {
+        let row = headline(run, benchmark, figure)?;
+        let (measured, all) = row.successes(Product::Reeve);
+        let value = row.median(Product::Reeve).filter(|_| measured == all)?;
+
+        // The last digits of a large rate are noise.
+        let value = if value < 1e4 {
+            value
+        } else {
+            (value / 1e3).floor() * 1e3
+        };
+        Some(format!("**{} {text}", number(value)))
+    });
+
+    let claims = match &Vec::from_iter(claims)[..] {
+        [] => return String::new(),
+        [only] => only.clone(),
+        [first @ .., last] => format!("{}, and {last}", first.join(", ")),
+    };
+    let cores = run.environment.processors;
+    format!("On [{cores} shared cores](#performance): {claims}.")
 }
 
 fn headline_table(run: &Run) -> String {
     let rows = HEADLINES.iter().filter_map(|(benchmark, figure, title)| {
-        let mut rows = table::rows(&run.measurements, benchmark).into_iter();
-        let Some(mut row) = rows.find(|row| row.name == *figure) else {
-            print_line(format!(
-                "the README leaves out {figure:?}, which the run lacks"
-            ));
-            return None;
-        };
+        let mut row = headline(run, benchmark, figure)?;
         row.name = (*title).to_owned();
         Some(row)
     });
-    table::markdown(&Vec::from_iter(rows), Ranges::OfRatios)
+    table::markdown(&Vec::from_iter(rows), Ranges::None)
 }
 
 fn headlines(run: &Run, ranking: &Ranking) -> String {
     format!(
         "The table compares Reeve, {}, with {} in {}, on {} cores that the servers share with the load generator.\n\
-         A ratio is the median of the rounds' ratios, with their range in parentheses.\n\n{}\n\n\
-         {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the other figures, the host\n\
+         Each figure is the median of the rounds.\n\n{}\n\n\
+         {} [Performance]({PAGE}) has [the causes]({PAGE}#where-etcd-wins), the range of each figure, the host\n\
          and the method.",
         build(run),
         versioned(run, Product::Etcd),
@@ -351,8 +399,9 @@ mod tests {
             ("gets", Reeve, 1, vec![]),
         ]);
         run.build = Some("make".to_owned());
-        let old =
-            format!("first\n{ANSWER_MARK}old{END_MARK}\nmiddle\n{TABLE_MARK}old{END_MARK}\nlast\n");
+        let old = format!(
+            "first\n{CLAIMS_MARK}old{END_MARK}\n{ANSWER_MARK}old{END_MARK}\nmiddle\n{TABLE_MARK}old{END_MARK}\nlast\n"
+        );
         let (page, readme) = generated(run, &old).unwrap();
         for text in [&page, &readme] {
             assert!(text.contains("| 100 | 700 | 7.00 |\n"), "{text}");
@@ -360,8 +409,11 @@ mod tests {
             assert!(text.contains("ahead in 1 of 3 comparisons") && text.contains("one round"));
             assert!(!text.contains("555") && !text.contains("Baseline") && !text.contains('$'));
         }
-        let occurrences = ["| RSS |", "| CPU |", "| share |"].map(|row| page.matches(row).count());
-        assert_eq!(occurrences, [1, 1, 1]);
+        assert!(
+            !page.contains("| RSS |"),
+            "the row is ranked, but not shown"
+        );
+        assert!(readme.contains(": **700 durable writes/s** on one member.\n"));
         assert!(page.contains("`gets` failed for Reeve") && !page.contains("`floods`"));
         assert!(page.contains("chart 0") && page.contains("chart 1"));
         assert!(readme.starts_with("first\n") && readme.ends_with("\nlast\n"));
@@ -398,6 +450,27 @@ mod tests {
             );
         }
         assert!(page.contains("CPU per put, µs | 8 | 4 | 2 | 0.50 | 2.00 |"));
+    }
+
+    #[test]
+    fn the_claims_are_medians_and_omit_what_failed_in_a_round() {
+        let [rate, latency, failover] = CLAIMS.map(|(_, figure, _)| figure);
+        let mut run = run_of(vec![
+            ("sustained", Reeve, 1, vec![higher(rate, 131_929.0)]),
+            ("rates", Reeve, 1, vec![lower(latency, 2.0)]),
+            ("rates", Reeve, 2, vec![lower(latency, 3.0)]),
+            ("failover", Reeve, 1, vec![lower(failover, 13.2)]),
+        ]);
+        run.environment.processors = 2;
+        assert_eq!(
+            claims(&run),
+            "On [2 shared cores](#performance): **131,000 durable writes/s** on one member, **2.50 ms median latency** at \
+             10,000 writes/s on three, and **13.2 ms failover** from a killed leader."
+        );
+
+        let failure = run_of(vec![("rates", Reeve, 3, vec![])]);
+        run.measurements.extend(failure.measurements);
+        assert!(!claims(&run).contains("latency"));
     }
 
     #[test]

@@ -11,8 +11,10 @@ use crate::results::{Better, Measurement, Value};
 /// Which cells show the range of their rounds.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Ranges {
+    /// A ratio's range is that of the ratios within each round.
     All,
-    OfRatios,
+    OfFigures,
+    None,
 }
 
 /// One figure of all products.
@@ -101,7 +103,7 @@ impl Row {
         let mut cell = figure(middle);
         if let [min, .., max] = numbers[..]
             && figure(min) != figure(max)
-            && ranges == Ranges::All
+            && ranges != Ranges::None
         {
             cell += &format!(" ({} to {})", figure(min), figure(max));
         }
@@ -124,20 +126,20 @@ impl Row {
         ratios
     }
 
-    /// The median of those ratios.
+    /// Reeve's median divided by that of `other`, so that a reader can check it from the two columns.
     pub(crate) fn ratio(&self, other: Product) -> Option<f64> {
-        median(self.ratios(other))
+        let ratio = self.median(Product::Reeve)? / self.median(other)?;
+        ratio.is_finite().then_some(ratio)
     }
 
-    /// That median, and the ratios' range if there are several.
-    fn ratio_cell(&self, other: Product) -> String {
+    fn ratio_cell(&self, other: Product, ranges: Ranges) -> String {
         // Such a ratio would suggest a winner. The ratio to the baseline still shows a change.
         if self.better == Better::Neither && other != Product::Baseline {
             return String::new();
         }
         let middle = self.ratio(other).map(number).unwrap_or_default();
         match self.ratios(other)[..] {
-            [min, .., max] => format!("{middle} ({})", spread(min, max)),
+            [min, .., max] if ranges == Ranges::All => format!("{middle} ({})", spread(min, max)),
             _ => middle,
         }
     }
@@ -163,14 +165,17 @@ impl Row {
 pub(crate) fn markdown(rows: &[Row], ranges: Ranges) -> String {
     let products = BTreeSet::from_iter(rows.iter().flat_map(|row| row.values.keys().copied()));
     let mut others = vec![Product::Etcd, Product::Baseline, Product::Floor];
-    others.retain(|other| rows.iter().any(|row| !row.ratio_cell(*other).is_empty()));
+    others.retain(|other| {
+        rows.iter()
+            .any(|row| !row.ratio_cell(*other, ranges).is_empty())
+    });
     let mut headings = Vec::from_iter(products.iter().map(ToString::to_string));
     headings.extend(others.iter().map(|other| format!("Reeve / {other}")));
     let rule = "---:|".repeat(headings.len());
     let mut text = format!("| | {} |\n|---|{rule}", headings.join(" | "));
     for row in rows {
         let mut cells = Vec::from_iter(products.iter().map(|product| row.cell(*product, ranges)));
-        cells.extend(others.iter().map(|other| row.ratio_cell(*other)));
+        cells.extend(others.iter().map(|other| row.ratio_cell(*other, ranges)));
         text += &format!("\n| {} | {} |", row.name, cells.join(" | "));
     }
     text
@@ -183,10 +188,10 @@ mod tests {
     use Product::{Etcd, Reeve};
 
     #[test]
-    fn ratios_pair_the_values_of_one_round_and_one_round_has_no_range() {
+    fn a_ratio_divides_the_medians_and_its_range_pairs_the_values_of_one_round() {
         let run = run_of(vec![
             ("puts", Etcd, 1, vec![]),
-            ("puts", Reeve, 1, vec![lower("CPU", 80.0)]),
+            ("puts", Reeve, 1, vec![lower("CPU", 60.0)]),
             ("puts", Reeve, 2, vec![lower("CPU", 10.0)]),
             ("puts", Etcd, 2, vec![lower("CPU", 100.0)]),
             (
@@ -203,12 +208,12 @@ mod tests {
             ),
         ]);
         let expected = "| | etcd | Reeve | Reeve / etcd |\n|---|---:|---:|---:|\n\
-            | CPU | 150 (100 to 200), failed in 1 of 3 rounds | 80 (10 to 100) | 0.30 (0.10 to 0.50) |\n\
+            | CPU | 150 (100 to 200), failed in 1 of 3 rounds | 60 (10 to 100) | 0.40 (0.10 to 0.50) |\n\
             | RSS | 4, failed in 1 of 2 rounds | 1 | 0.25 |";
-        assert_eq!(
-            markdown(&rows(&run.measurements, "puts"), Ranges::All),
-            expected
-        );
+        let table = |ranges| markdown(&rows(&run.measurements, "puts"), ranges);
+        assert_eq!(table(Ranges::All), expected);
+        assert!(table(Ranges::OfFigures).contains("| 60 (10 to 100) | 0.40 |"));
+        assert!(table(Ranges::None).contains("| 60 | 0.40 |"));
     }
 
     #[test]

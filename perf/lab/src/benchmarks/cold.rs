@@ -35,6 +35,10 @@ pub(super) const LIST: Benchmark = Benchmark {
     title: "the start and first list of an aged store",
     method: "The store has 100,000 values of 1,200 bytes, and is aged by as many random overwrites and four compactions. A client lists \
         it in ten ranges. The requests include any reads that continue in the background.",
+    shown: &[
+        "Start and first list of 120 MB after a reboot: time",
+        "Start and first list of 120 MB after a reboot: read",
+    ],
     seconds: 20,
     measure: list,
     ..COLD
@@ -84,6 +88,7 @@ pub(super) const BEYOND_MEMORY: Benchmark = Benchmark {
     method: "A member with 1 million values of 1,000 bytes and 20 of 200 KB reboots with a memory limit of 256 MiB. After 40,000 gets \
         have filled its cache, 64 clients get uniformly random keys for 5 s. Only then does the volume have its limits. A server fails if \
         it exits or does not serve within 40 s.",
+    shown: &["1 GB in 256 MiB of memory: gets/s"],
     seconds: 50,
     measure: beyond_memory,
     ..COLD

@@ -14,6 +14,12 @@ pub(super) const CLUSTER: Benchmark = Benchmark {
     method: "The store holds 30,000 values of 560 bytes (18 MB). The idle period lasts 5 s and begins 25 s after loading. Each write \
         rate is then measured for 10 s, with one watcher on all keys.",
     guards_regressions: true,
+    shown: &[
+        "Idle: CPU",
+        "Idle: anonymous",
+        "700 writes/s: CPU",
+        "700 writes/s: put p99",
+    ],
     seconds: 58,
     measure: cluster,
     ..DEFAULTS
@@ -25,7 +31,10 @@ pub(super) const WATCHERS: Benchmark = Benchmark {
     method: "Three API servers of a cluster with 20 nodes write and watch every resource, measured for 8 s after a warm-up of 4 s. \
         Reeve runs with `--reactors` and etcd with `GOMAXPROCS` set as on a host with 4 or 64 cores. Threads beyond this host's cores \
         show the cost in CPU and wakeups, but say nothing about throughput.",
-    shown: &["Kubernetes at 100 writes/s, "],
+    shown: &[
+        "Kubernetes at 100 writes/s, 4 reactors: CPU",
+        "Kubernetes at 100 writes/s, 64 reactors: CPU",
+    ],
     seconds: 32,
     measure: watchers,
     ..DEFAULTS

@@ -22,6 +22,11 @@ pub(super) const STEADY: Benchmark = Benchmark {
     name: "steady",
     title: "a Kubernetes cluster of 5,000 nodes at 500 writes/s",
     method: "5,000 nodes, at a fixed rate for 25 s.",
+    shown: &[
+        "100,000 pods, 500 writes/s: CPU",
+        "100,000 pods, 500 writes/s: write p99",
+        "100,000 pods, 500 writes/s: database",
+    ],
     seconds: 54,
     measure: |bench| {
         control_plane(
@@ -39,6 +44,7 @@ pub(super) const ENCRYPTED: Benchmark = Benchmark {
     title: "a Kubernetes cluster that encrypts its objects",
     method: "1,000 nodes, at full rate for 12 s. The objects are random bytes, so Reeve's compression does not help.",
     has_tail_latency: true,
+    shown: &["20,000 encrypted pods, full rate: writes/s"],
     seconds: 23,
     measure: |bench| {
         control_plane(

@@ -21,6 +21,14 @@ pub(super) const RATES: Benchmark = Benchmark {
     products: &[Product::Etcd, Product::Reeve, Product::Floor],
     guards_regressions: true,
     has_tail_latency: true,
+    shown: &[
+        "One member, 10,000 puts/s: CPU",
+        "One member, 10,000 puts/s: p50",
+        "One member, 10,000 puts/s: peak RSS",
+        "One member, 50,000 puts/s: puts/s",
+        "Three members, 10,000 puts/s: CPU",
+        "Three members, 10,000 puts/s: peak RSS",
+    ],
     seconds: 42,
     measure: rates,
     ..DEFAULTS

@@ -20,6 +20,11 @@ pub(super) const SUSTAINED: Benchmark = Benchmark {
     method: "1,000 clients on 100 connections send puts for 45 s, after a warm-up of 45 s, and the history is compacted every 2 s. \
         The database file does not shrink under load, so its size is the peak so far.",
     guards_regressions: true,
+    shown: &[
+        "1,000 clients, with compaction: puts/s",
+        "1,000 clients, with compaction: put p99,",
+        "1,000 clients, with compaction: database size",
+    ],
     seconds: 95,
     measure: sustained,
     ..DEFAULTS
@@ -31,6 +36,11 @@ pub(super) const PUTS: Benchmark = Benchmark {
     title: "a burst of puts on one member",
     method: "On a new store, one client sends puts for 4 s and gets for 1 s. Then 1,000 clients on 100 connections send puts for 6 s, \
         after a warm-up of 2 s and without compaction. The synced write is a 4 KiB overwrite plus fsync, measured just before.",
+    shown: &[
+        "1,000 clients: puts/s",
+        "One client: put p50,",
+        "One client: put p99.9",
+    ],
     seconds: 19,
     has_tail_latency: true,
     measure: puts,
@@ -42,6 +52,7 @@ pub(super) const GETS: Benchmark = Benchmark {
     group: Some("saturation"),
     title: "gets on one member",
     method: "1,000 clients on 100 connections send gets for 4 s.",
+    shown: &["1,000 clients: linearizable gets/s"],
     seconds: 12,
     measure: gets,
     ..DEFAULTS
@@ -73,6 +84,10 @@ pub(super) const FAN_OUT: Benchmark = Benchmark {
     name: "fan-out",
     title: "1,000 watchers of one key",
     method: "One member receives 20 puts/s of the watched key for 5 s. Lag is the time from sending a put to receiving its event.",
+    shown: &[
+        "1,000 watchers on 1,000 connections: CPU",
+        "1,000 watchers on 1,000 connections: lag p99",
+    ],
     seconds: 18,
     has_tail_latency: true,
     measure: fan_out,

@@ -21,6 +21,7 @@ pub(super) const MILLION: Benchmark = Benchmark {
     title: "the footprint and restart of 1 million keys",
     method: "One member loads 64-byte keys with 256-byte values in key order, and then returns all of them in one response. Memory with \
         the page cache is that of the member's cgroup. The restart finds the files in the page cache.",
+    shown: &["1 million keys, after loading", "1 million keys: time"],
     seconds: 36,
     measure: million,
     ..DEFAULTS

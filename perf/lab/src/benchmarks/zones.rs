@@ -40,8 +40,7 @@ pub(super) const ROUND_TRIPS: Benchmark = Benchmark {
         "Put",
         "Linearizable get",
         "Lease renewal",
-        "Lease TimeToLive",
-        "Event",
+        "Event at a follower, after a put on the leader",
         "Hand-over",
     ],
     seconds: 30,
@@ -57,6 +56,10 @@ pub(super) const LOAD: Benchmark = Benchmark {
         0.5 ms of latency. Twelve connections, spread over all members, send 1,000 puts and 1,000 linearizable gets per second for 20 s \
         (YCSB A).",
     has_tail_latency: true,
+    shown: &[
+        "2 ms apart, 1,000 puts/s and 1,000 gets/s: put",
+        "2 ms apart, 1,000 puts/s and 1,000 gets/s: get p50",
+    ],
     seconds: 45,
     measure: load,
     ..DEFAULTS
