@@ -217,6 +217,23 @@ impl Server {
         Ok(start.elapsed())
     }
 
+    /// Replaces the data of a single member with a snapshot. Returns the time from the start of `tool` until it has served a read.
+    pub(crate) fn restore(&mut self, tool: &Path, snapshot: &Path) -> LabResult<Duration> {
+        self.kill();
+        let data = self.directory().join("m0");
+        fs::remove_dir_all(&data).map_err(LabError::file(&data))?;
+        let url = format!("http://127.0.0.1:{}", self.ports[0].advertised());
+        let restore = format!(
+            "snapshot restore --name=m0 --initial-cluster=m0={url} --initial-advertise-peer-urls={url} --data-dir"
+        );
+
+        let start = Instant::now();
+        command::run(command::new(tool, &restore).arg(data).arg(snapshot))?;
+        self.launch()?;
+        self.wait_until_ready()?;
+        Ok(start.elapsed())
+    }
+
     /// Waits until every member has served a linearizable read.
     pub(crate) fn wait_until_ready(&mut self) -> LabResult<()> {
         let start = Instant::now();

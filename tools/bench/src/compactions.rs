@@ -7,6 +7,7 @@ use super::error::{BenchError, BenchResult};
 use super::keys::prefix_end;
 use super::messages::requests;
 use super::method::Method;
+use super::options::RunOptions;
 use super::servers::{Servers, listed_member};
 
 /// The outcome of a run's compactions.
@@ -18,20 +19,21 @@ pub(super) struct CompactionStats {
     pub(super) failures: Vec<String>,
 }
 
-/// Runs `load` and, if `interval` is set, compacts at that interval meanwhile. The first compaction comes after half an interval,
+/// Runs `load` and, with `--compact-every`, compacts at that interval meanwhile. The first compaction comes after half an interval,
 /// so a run of three intervals has three compactions.
 pub(super) fn compact_during(
     servers: &Servers,
-    interval: Option<Duration>,
+    run: &RunOptions,
     load: impl FnOnce(),
 ) -> CompactionStats {
-    let Some(interval) = interval else {
+    let Some(interval) = run.compact_every else {
         load();
         return CompactionStats::default();
     };
     let (load_runs, load_ends) = channel::<()>();
     std::thread::scope(|scope| {
-        let compactor = scope.spawn(move || compact_until(servers, interval, &load_ends));
+        let compactor =
+            scope.spawn(move || compact_until(servers, interval, run.compact_physical, &load_ends));
         load();
         drop(load_runs);
         compactor.join().unwrap_or_default()
@@ -39,7 +41,12 @@ pub(super) fn compact_during(
 }
 
 /// Compacts every `interval` until the sender of `end` is dropped.
-fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> CompactionStats {
+fn compact_until(
+    servers: &Servers,
+    interval: Duration,
+    physical: bool,
+    end: &Receiver<()>,
+) -> CompactionStats {
     let mut compacted = CompactionStats::default();
     let mut due = Instant::now() + interval / 2;
     loop {
@@ -47,8 +54,7 @@ fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> C
         if end.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
             return compacted;
         }
-        // Clients that compact periodically do not wait for the space.
-        match compact(servers, false) {
+        match compact(servers, physical) {
             Ok(()) => compacted.done += 1,
             Err(error) => compacted.failures.push(format!("compaction: {error}")),
         }

@@ -285,6 +285,9 @@ pub(crate) struct RunOptions {
     /// Interval between compactions to the current revision; the first runs after half an interval
     #[arg(long, value_parser = parse_duration)]
     pub(crate) compact_every: Option<Duration>,
+    /// Make those compactions physical: each waits until its space is free
+    #[arg(long, requires = "compact_every")]
+    pub(crate) compact_physical: bool,
     /// Request timeout
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     pub(crate) timeout: Duration,

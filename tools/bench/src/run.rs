@@ -102,7 +102,7 @@ pub(crate) fn run(
     let (schedule, mut progress) = Progress::scheduled(plan, run, servers);
     pool.start(&mut progress, schedule);
     let mut live = LiveLine::new(&plan.name, run.output.quiet);
-    let compacted = compact_during(servers, run.compact_every, || {
+    let compacted = compact_during(servers, run, || {
         pool.supervise(&mut progress, schedule, &mut live);
     });
     progress.record_compactions(compacted);

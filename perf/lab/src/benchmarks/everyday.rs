@@ -115,7 +115,10 @@ fn watchers(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
             _ => setup.flags.push(format!("--reactors={threads}")),
         }
         let server = bench.start(setup)?;
-        let load = (&server.endpoints()[..], "kubernetes --nodes=20 --rate=100");
+        let load = (
+            &server.endpoints()[..],
+            "kubernetes --nodes=20 --rate=100 --api-server-version=1.37",
+        );
         let ((usage, ()), writes) = bench.during_load(&server, load, (OBJECTS, 4), || {
             usage::during(&server.pids(), || {
                 bench.sleep(8);

@@ -11,7 +11,7 @@ use crate::server::Setup;
 pub(super) const FULL: Benchmark = Benchmark {
     name: "full",
     title: "a Kubernetes cluster of 5,000 nodes at full rate",
-    method: "5,000 nodes, with 256 writes in flight for 25 s. CPU per write includes the watches and lists. \
+    method: "5,000 nodes of Kubernetes 1.37, with 256 writes in flight for 25 s. CPU per write includes the watches and lists. \
         CPU per GB listed is for one more list, once the server is idle.",
     seconds: 58,
     measure: |bench| control_plane(bench, "100,000 pods, full rate", (5000, 25), ""),
@@ -68,7 +68,7 @@ pub(super) const DISK_WRITES: Benchmark = Benchmark {
 };
 
 /// A figure's name in `reeve-bench`'s report, its title, and its direction.
-type Reported = (&'static str, &'static str, fn(String, f64) -> Figure);
+pub(super) type Reported = (&'static str, &'static str, fn(String, f64) -> Figure);
 
 #[rustfmt::skip]
 const AT_FULL_RATE: [Reported; 4] = [
@@ -98,12 +98,15 @@ fn control_plane(
     } else {
         &AT_FULL_RATE
     };
+    Ok(figures(load, &report, reported))
+}
 
-    // The report omits what it could not measure, such as the cost of a list on a server that never became idle.
+/// The report omits what it could not measure, such as the cost of a list on a server that never became idle.
+pub(super) fn figures(load: &str, report: &Value, reported: &[Reported]) -> Vec<Figure> {
     let figure = |(key, title, new): &Reported| {
         Some(new(format!("{load}: {title}"), report[*key].as_f64()?))
     };
-    Ok(reported.iter().filter_map(figure).collect())
+    reported.iter().filter_map(figure).collect()
 }
 
 fn disk_writes(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
@@ -139,7 +142,7 @@ fn report(bench: Bench<'_>, (nodes, seconds): (u64, u64), options: &str) -> LabR
     );
     let workload = format!(
         "kubernetes --nodes={nodes} --duration={seconds}s --list-every={interval}s --compact-every={interval}s --key-prefix= \
-         --timeout=60s {options}"
+         --timeout=60s --api-server-version=1.37 {options}"
     );
     bench
         .spawn(&server, &server.endpoints(), &workload)?

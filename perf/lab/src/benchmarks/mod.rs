@@ -10,6 +10,7 @@ mod lists;
 mod peers;
 mod rates;
 mod saturation;
+mod scale;
 mod stores;
 mod sweep;
 mod zones;
@@ -62,7 +63,7 @@ const DEFAULTS: Benchmark = Benchmark {
 };
 
 /// All benchmarks in the order of measurement. A time limit cuts off the last ones.
-pub(crate) const ALL: [&Benchmark; 37] = [
+pub(crate) const ALL: [&Benchmark; 41] = [
     &rates::RATES,
     &everyday::CLUSTER,
     &everyday::WATCHERS,
@@ -81,6 +82,7 @@ pub(crate) const ALL: [&Benchmark; 37] = [
     &kubernetes::STEADY,
     &kubernetes::FULL,
     &stores::MILLION,
+    &stores::RESTORE,
     &cluster_tests::MIGRATION,
     &interference::IOPS,
     &kubernetes::ENCRYPTED,
@@ -100,6 +102,9 @@ pub(crate) const ALL: [&Benchmark; 37] = [
     &interference::SLOW_FOLLOWER,
     &learners::SLOW_VOLUME,
     &learners::UNDER_LOAD,
+    &scale::NODES,
+    &scale::PODS,
+    &scale::NODES_IN_2_GIB,
 ];
 
 /// The benchmarks with these names or in these groups, each once.

@@ -11,7 +11,9 @@ use reeve_bench::report::number::number;
 use super::{Benchmark, DEFAULTS};
 use crate::bench::{Bench, completed};
 use crate::cgroup::Cgroup;
+use crate::command;
 use crate::error::{LabError, LabResult};
+use crate::lab::Product;
 use crate::results::{Figure, lower};
 use crate::server::Setup;
 use crate::usage::anonymous_mb;
@@ -24,6 +26,17 @@ pub(super) const MILLION: Benchmark = Benchmark {
     shown: &["1 million keys, after loading", "1 million keys: time"],
     seconds: 36,
     measure: million,
+    ..DEFAULTS
+};
+
+pub(super) const RESTORE: Benchmark = Benchmark {
+    name: "restore",
+    title: "the restore of 1 million small keys",
+    method: "One member with 64-byte keys and 256-byte values. The time runs from the start of `snapshot restore`, with each product's own tool \
+        and its defaults, until the new member has served a read.",
+    needs_etcd: true,
+    seconds: 40,
+    measure: restore,
     ..DEFAULTS
 };
 
@@ -73,6 +86,30 @@ fn million(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     let name = "1 million keys: time from a restart after SIGKILL to the first read, ms";
     figures.push(lower(name, server.kill_and_restart()?.as_secs_f64() * 1e3));
     Ok(figures)
+}
+
+fn restore(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
+    let (mut server, keys) = (bench.start(Setup::members(1))?, bench.count(1_000_000));
+    bench.fill(&server, keys, "--conns=10 --clients=1000 --key-size=64")?;
+    let snapshot = server.directory().join("snapshot.db");
+    let etcdctl = bench.lab.binary(Product::Etcd)?.with_file_name("etcdctl");
+    let save = format!("--endpoints={} snapshot save", server.endpoints());
+    command::run(command::new(etcdctl, &save).arg(&snapshot))?;
+
+    let tool = if bench.product == Product::Etcd {
+        "etcdutl"
+    } else {
+        "reeveutl"
+    };
+    let tool = bench.lab.binary(bench.product)?.with_file_name(tool);
+    let time = server.restore(&tool, &snapshot)?;
+    if server.client_of(0)?.count(b"bench/", b"bench0")?.0 != keys.cast_signed() {
+        return Err(LabError::WrongResult(
+            "the restored member lacks keys".into(),
+        ));
+    }
+    let name = "1 million keys: time from a restore command to the first read, s";
+    Ok(vec![lower(name, time.as_secs_f64())])
 }
 
 fn sizes(bench: Bench<'_>) -> LabResult<Vec<Figure>> {

@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use hdrhistogram::Histogram;
 
+use super::acknowledged::AcknowledgedWrites;
 use super::consistent_reads::{READ_TAG, WATCH_TAG, WatchCache};
 use super::objects::{Name, Objects, Resource};
 use super::options::{ApiServerVersion, ControlPlaneOptions};
 use super::watches::Watches;
 use crate::clock::{Nanos, SECOND};
 use crate::error::{BenchError, BenchResult};
+use crate::files::write;
 use crate::http2::Status;
 use crate::messages::{requests, responses};
 use crate::meter::Schedule;
@@ -280,6 +282,26 @@ impl ApiServers {
         }
     }
 
+    /// What the server has acknowledged so far, by resource.
+    fn acknowledged_writes(&self) -> [AcknowledgedWrites; 4] {
+        let mut record = self.known.each_ref().map(|known| AcknowledgedWrites {
+            objects: known
+                .iter()
+                .map(|object| (object.generation, object.revision))
+                .collect(),
+            ..AcknowledgedWrites::default()
+        });
+        for write in self.writes.iter().flatten() {
+            let resource = &mut record[write.name.resource as usize];
+            if write.deletes {
+                resource.unanswered_deletes.insert(write.name.number);
+            } else {
+                resource.unanswered_puts.insert(write.name.number);
+            }
+        }
+        record
+    }
+
     fn open_watches(&mut self, pool: &mut ConnectionPool) {
         let (api_servers, watchers) = (self.options.api_servers, self.options.watcher_count());
         let has_prev_kv = self.options.api_server_version == ApiServerVersion::V1_37;
@@ -432,6 +454,12 @@ impl Driver for ApiServers {
     }
 
     fn finish(&mut self, _now: Nanos) -> Finish {
+        if let Some(path) = &self.options.acknowledged {
+            let text = serde_json::to_string(&self.acknowledged_writes()).unwrap_or_default();
+            if let Err(error) = write(path, &text) {
+                self.failure = Some(error.to_string());
+            }
+        }
         Finish {
             failure: self.failure.take(),
             ..Finish::default()

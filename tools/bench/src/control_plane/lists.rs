@@ -8,7 +8,7 @@ use crate::method::Method;
 use crate::servers::Servers;
 
 /// The API server's page size.
-const PAGE_KEYS: i64 = 10_000;
+pub(super) const PAGE_KEYS: i64 = 10_000;
 
 /// The totals of the lists so far.
 #[derive(Clone, Copy, Debug, Default)]

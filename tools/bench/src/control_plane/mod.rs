@@ -5,6 +5,7 @@
 //! ([`lists`]), and a third compacts. Responses are checked: every guarded write must succeed, every watch must deliver every event
 //! in order, and values must match what was written.
 
+mod acknowledged;
 mod api_servers;
 mod consistent_reads;
 mod lists;
@@ -31,6 +32,7 @@ use crate::meter::Schedule;
 use crate::method::Method;
 use crate::observer::Observer;
 use crate::options::RunOptions;
+use crate::process::ProcessSample;
 use crate::report::document::date_and_host;
 use crate::report::{html, printer};
 use crate::servers::Servers;
@@ -53,7 +55,7 @@ const IDLE_CPU_SHARE: f64 = 0.05;
 /// The sampling interval while waiting for the servers to become idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Loads the cluster's objects, runs the workload and prints the result. With `--no-load` it only checks the stored pods.
+/// Loads the cluster's objects, runs the workload and prints the result. With `--no-load` it only checks the stored objects.
 pub(crate) fn run(
     options: &ControlPlaneOptions,
     run: &RunOptions,
@@ -81,7 +83,14 @@ pub(crate) fn run(
             let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
             return Err(BenchError::Options(text));
         }
+        options
+            .acknowledged
+            .as_deref()
+            .map_or(Ok(()), check_writable)?;
         (report, threads) = write_load(options, run, &servers, &objects, observer, stop)?;
+    } else if let Some(path) = &options.acknowledged {
+        let found = acknowledged::check(path, &mut servers.client()?, &objects)?;
+        report.add_acknowledged(found);
     }
     let sections = threads.html() + &observer.end(&servers);
     if !options.heartbeats_only {
@@ -174,6 +183,7 @@ fn write_load(
     run_until(Nanos::MAX)?;
     observer.begin(servers, Duration::ZERO, run.duration);
     let before = Usage::read(servers);
+    let generator_before = own_cpu_seconds();
     let disks_before = DiskSample::read(&servers.processes);
     let threads_before = ThreadSample::read(&servers.processes);
     let is_over = AtomicBool::new(false);
@@ -196,6 +206,7 @@ fn write_load(
     let stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
     let used = Usage::read(servers).since(&before);
     let mut report = Report::of_writes(&stats, run.duration, &used, &listed?);
+    report.add_generator(&stats, own_cpu_seconds() - generator_before);
     let threads_after = ThreadSample::read(&servers.processes);
     let threads = threads_after.since(&threads_before, stats.latency.len(), Work::Writes);
     report.add_sequencer(&threads);
@@ -207,6 +218,10 @@ fn write_load(
     let status = servers.client()?.call(Method::Status, |_| {})?;
     report.add_sizes(&status, memory);
     Ok((report, threads))
+}
+
+fn own_cpu_seconds() -> f64 {
+    ProcessSample::read(std::process::id()).map_or(0.0, |sample| sample.cpu_seconds)
 }
 
 /// Sleeps until `time`. Returns false if the run ends earlier.
@@ -286,7 +301,7 @@ fn compact_repeatedly(
         version += 1;
         if previous > 0 {
             client.call(Method::Compact, |out| {
-                requests::compact(out, previous, false)
+                requests::compact(out, previous, run.compact_physical)
             })?;
         }
         (next, previous) = (next + interval, responses::revision(&response));

@@ -171,7 +171,7 @@ impl Objects {
     }
 }
 
-fn parse_name(resource: Resource, key: &[u8]) -> Option<Name> {
+pub(super) fn parse_name(resource: Resource, key: &[u8]) -> Option<Name> {
     let name = str::from_utf8(key.last_chunk::<NAME_BYTES>()?).ok()?;
     let (number, generation) = name.split_once('-')?;
     Some(Name {

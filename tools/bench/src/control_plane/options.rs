@@ -1,5 +1,6 @@
 //! The options that `--nodes` adds to the `kubernetes` command.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
@@ -55,7 +56,7 @@ pub(crate) struct ControlPlaneOptions {
     #[arg(long, requires = "nodes", default_value_t = 3)]
     pub(super) api_servers: usize,
     /// The Kubernetes release whose requests are sent
-    #[arg(long, requires = "nodes", value_enum, default_value = "1.37")]
+    #[arg(long, requires = "nodes", value_enum, default_value = "1.38")]
     pub(super) api_server_version: ApiServerVersion,
     /// Number of API servers that watch every resource [default: all]
     #[arg(long, requires = "nodes")]
@@ -81,6 +82,9 @@ pub(crate) struct ControlPlaneOptions {
     /// Skip checks that depend on key versions, for servers such as kine that do not report them
     #[arg(long, requires = "nodes", conflicts_with = "incompressible")]
     pub(super) no_key_versions: bool,
+    /// Record the acknowledged writes in this file, also if the server dies; with --no-load, check that the store has them all
+    #[arg(long, requires = "nodes", value_name = "FILE")]
+    pub(super) acknowledged: Option<PathBuf>,
 }
 
 impl ControlPlaneOptions {

@@ -118,6 +118,17 @@ impl Report {
         }
     }
 
+    pub(super) fn add_generator(&mut self, stats: &WriteStats, cpu_seconds: f64) {
+        if !stats.latency.is_empty() {
+            let cost = cpu_seconds * 1e6 / stats.latency.len() as f64;
+            self.0.insert("generator_cpu_us_per_write", cost);
+        }
+    }
+
+    pub(super) fn add_acknowledged(&mut self, objects: u64) {
+        self.0.insert("acknowledged_objects_found", objects as f64);
+    }
+
     pub(super) fn add_sequencer(&mut self, threads: &ThreadCosts) {
         if let Some(cost) = threads.sequencer_cpu_us() {
             self.0.insert("sequencer_cpu_us_per_write", cost);

@@ -6,6 +6,7 @@ use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 use reeve_testing::assert_success;
+use serde_json::{Value, json};
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
     let writes = figure(&output, "writes");
     assert!(writes > 0.0 && figure(&output, "pods_checked") > 300.0);
     assert_eq!(figure(&output, "watch_events"), 3.0 * writes);
+    assert!(figure(&output, "consistent_gets") > 0.0);
 
     let second_run = bench(&etcd, "--duration=1s");
     assert!(
@@ -64,16 +66,77 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
 }
 
 #[test]
-fn the_requests_of_kubernetes_1_38_include_consistent_gets() {
-    let Some(etcd) = Etcd::start("Kubernetes 1.38") else {
+fn kubernetes_1_37_sends_no_consistent_gets() {
+    let Some(etcd) = Etcd::start("Kubernetes 1.37") else {
         return;
     };
-    let output = bench(&etcd, "--duration=2s --rate=100 --api-server-version=1.38");
+    let output = bench(&etcd, "--duration=2s --rate=100 --api-server-version=1.37");
     assert_eq!(
         figure(&output, "watch_events"),
         3.0 * figure(&output, "writes")
     );
-    assert!(figure(&output, "consistent_gets") > 0.0);
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("consistent_gets"));
+}
+
+#[test]
+fn the_check_after_a_crash_finds_lost_stale_and_resurrected_objects() {
+    let Some(etcd) = Etcd::start("acknowledged writes") else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("acknowledged");
+    let flag = format!("--acknowledged={}", path.display());
+    let load = "--duration=2s --rate=200 --compact-every=1s --compact-physical";
+    assert!(
+        figure(
+            &bench(&etcd, &format!("{load} {flag}")),
+            "generator_cpu_us_per_write"
+        ) >= 0.0
+    );
+    let check = || bench(&etcd, &format!("--no-load {flag}"));
+    assert!(figure(&check(), "acknowledged_objects_found") > 300.0);
+
+    // A record that differs from the store is the same as a store that differs from the record.
+    let record: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    let check_with = |change: &dyn Fn(&mut Value)| {
+        let mut changed = record.clone();
+        change(&mut changed[0]);
+        std::fs::write(&path, changed.to_string()).unwrap();
+        let output = check();
+        (
+            output.status.code(),
+            String::from_utf8(output.stderr).unwrap(),
+        )
+    };
+    let missing = |writes: &mut Value| {
+        writes["objects"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!([0, 5]))
+    };
+    let earlier = |writes: &mut Value| writes["objects"][0][1] = json!(1);
+    let later = |writes: &mut Value| {
+        writes["objects"][0][1] = json!(1_000_000);
+        writes["unanswered_puts"] = json!([0]);
+    };
+    let deleted = |writes: &mut Value| writes["objects"][0] = json!([1, 0]);
+    for (change, expected) in [
+        (&missing as &dyn Fn(&mut Value), "but is missing"),
+        (&earlier, "but 1 was acknowledged"),
+        (&later, "but 1000000 was acknowledged"),
+        (&deleted, "was deleted"),
+    ] {
+        let (code, error) = check_with(change);
+        assert!(code == Some(4) && error.contains(expected), "{error}");
+    }
+
+    let (code, error) = check_with(&|writes| {
+        missing(writes);
+        earlier(writes);
+        writes["unanswered_puts"] = json!([0]);
+        writes["unanswered_deletes"] = json!([20]);
+    });
+    assert_eq!(code, Some(0), "{error}");
 }
 
 #[test]
