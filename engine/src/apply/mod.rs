@@ -26,8 +26,8 @@ use crate::command::{
 use crate::jump::JumpState;
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
-    BatchedDelete, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget,
-    ResponseMode, Revision, Scratch, State,
+    BatchedDelete, Change, Events, HistoryLedger, KeyValues, Mixer, NewValue, ReadPoint,
+    ResponseBudget, ResponseMode, Revision, Scratch, State,
 };
 use crate::origin::{self, LogOrigin};
 use crate::pages::Outcome;
@@ -59,6 +59,7 @@ pub struct Applier {
     permission_cache: PermissionCache,
     /// Bytes of keys and values put since the last call of `take_put_bytes`.
     put_bytes: u64,
+    ledger: HistoryLedger,
 }
 
 impl Applier {
@@ -67,8 +68,10 @@ impl Applier {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn open(view: &impl View) -> Outcome<Self> {
+        let state = State::load(view)?;
         Ok(Self {
-            state: State::load(view)?,
+            state,
+            ledger: HistoryLedger::load(view, &state)?,
             scratch: Scratch::default(),
             alarms: AlarmTable::load(view)?,
             auth: AuthState::load(view)?,
@@ -91,6 +94,17 @@ impl Applier {
     #[must_use]
     pub fn alarms(&self) -> &AlarmTable {
         &self.alarms
+    }
+
+    /// The sizes of the history after the last finished command.
+    #[must_use]
+    pub fn ledger(&self) -> &HistoryLedger {
+        &self.ledger
+    }
+
+    /// The ledger, for its background work and for the reports of sweeps.
+    pub fn ledger_mut(&mut self) -> &mut HistoryLedger {
+        &mut self.ledger
     }
 
     /// Whether authentication is enabled, and the auth revision.
@@ -156,6 +170,7 @@ impl Applier {
             self.scratch.changed.take().cast_signed(),
         ]);
         self.state.digest.value = digest.value();
+        self.ledger.record(self.scratch.tally.take(), &self.state);
     }
 
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
@@ -430,7 +445,11 @@ impl ApplyTask {
         budget: &mut Budget,
         events: &mut Events,
     ) -> Outcome<Step<Applied>> {
-        let mut step = self.work(applier, store, budget, events)?;
+        let used_bytes = store.used_bytes();
+        let step = self.work(applier, store, budget, events);
+        let growth = store.used_bytes().wrapping_sub(used_bytes).cast_signed();
+        applier.scratch.tally.add_growth(growth);
+        let mut step = step?;
 
         // A refused command counts as applied too. The revision advances first, because `skip` adds it to the state digest.
         match &step {

@@ -210,6 +210,11 @@ impl<'v> Cursor<'v> {
         Entry::of(&self.pages, &leaf.node, leaf.index)
     }
 
+    /// Whether the cursor is at the first entry of a leaf.
+    pub(crate) fn is_at_leaf_start(&self) -> bool {
+        self.levels[0].is_some_and(|leaf| leaf.index == 0)
+    }
+
     /// Moves to the next cell of the current leaf, if there is one and `is_wanted` accepts it. Unlike the general steps, this does
     /// not copy the path.
     #[inline]

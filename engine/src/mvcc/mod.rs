@@ -27,6 +27,7 @@ mod key_row;
 mod key_value;
 mod key_values;
 mod layout_migration;
+mod ledger;
 mod pieces;
 mod prefetch;
 mod range;
@@ -69,6 +70,7 @@ pub use import::{HistoryImport, ImportPacker, ImportedState, load_bump, save_bum
 pub use key_value::KeyValue;
 pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
+pub use ledger::{HistoryLedger, HistorySizes, Span};
 pub use prefetch::{missing_pages_of_key, prefetch_keys, warm_cache, with_previous_prefetch};
 pub use range::RangeTask;
 pub use range_encoder::{PieceLimit, RangeEncoder};

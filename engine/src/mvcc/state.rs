@@ -9,6 +9,7 @@
 //! "bump"        marker revision of --bump-revision (16 bytes big-endian)   all members
 //! "compaction"  finished revision, target revision, next main, next sub    this store and its snapshots
 //! "facts"       progress of the layout migration, see `layout_migration`   this store only
+//! "history"     sizes of the history, see `ledger`                         this store and its snapshots
 //! "jump"        the last revision jump, see `crate::jump`                  all members that know it
 //! "origin/"...  the origin of the Raft log, see `crate::origin`            all members that know it
 //! ```

@@ -17,6 +17,7 @@ use super::key_metadata;
 use super::key_row::{KeyRow, LiveFields, NewKeyRow, encode_slot};
 use super::key_value::KeyValue;
 use super::key_values::KeyValues;
+use super::ledger::{Replaced, Tallying};
 use super::pieces::append_change;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, NewRevisionRow};
@@ -45,6 +46,7 @@ pub(crate) struct Scratch {
     /// A hash of the current command's key changes that does not depend on compression, so that a backup can be checked against
     /// it. `tools/backup/FORMAT.md` defines it.
     pub(crate) key_changes: Mixer,
+    pub(crate) tally: Tallying,
 }
 
 impl Scratch {
@@ -89,6 +91,7 @@ struct PreviousKeyState {
     create: i64,
     version: i64,
     lease: i64,
+    value_length: u64,
 }
 
 impl PreviousKeyState {
@@ -99,6 +102,14 @@ impl PreviousKeyState {
             create: row.create,
             version: row.version,
             lease: row.lease,
+            value_length: row.value_length,
+        }
+    }
+
+    fn replaced(self) -> Replaced {
+        Replaced {
+            revision: self.modified,
+            value_length: self.value_length,
         }
     }
 }
@@ -209,6 +220,8 @@ impl<W: Writer> Change<'_, W> {
         if outcome.is_ok() {
             self.add_to_digest(&change, digest_input);
             self.add_to_key_changes(&change, value);
+            let replaced = live.map(PreviousKeyState::replaced);
+            (self.scratch.tally).put(self.store, new.key, value, replaced);
         }
 
         self.scratch.value = kept;
@@ -296,6 +309,7 @@ impl<W: Writer> Change<'_, W> {
         self.events.delete(revision, key, change.previous);
         self.add_to_digest(&change, &[]);
         self.add_to_key_changes(&change, StoredValue::Plain(&[]));
+        (self.scratch.tally).delete(self.store, key, before.replaced());
         Ok(true)
     }
 

@@ -67,6 +67,9 @@ pub trait Writer: View {
 
     /// As [`Store::allow_format`].
     fn allow_format(&mut self, format: u64);
+
+    /// As [`Store::used_bytes`].
+    fn used_bytes(&self) -> u64;
 }
 
 impl Writer for Store {
@@ -107,5 +110,10 @@ impl Writer for Store {
 
     fn allow_format(&mut self, format: u64) {
         Store::allow_format(self, format);
+    }
+
+    #[inline]
+    fn used_bytes(&self) -> u64 {
+        Store::used_bytes(self)
     }
 }

@@ -50,6 +50,7 @@ pub struct CompactTask {
     compacted_count: u64,
     /// Bytes of history scanned since the last call of `take_scanned_bytes`.
     scanned_bytes: u64,
+    dead_bytes: u64,
 }
 
 impl CompactTask {
@@ -84,6 +85,12 @@ impl CompactTask {
     /// Returns the approximate bytes of history scanned since the last call, and resets them.
     pub fn take_scanned_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.scanned_bytes)
+    }
+
+    /// The approximate size of the dead rows that the finished task has left.
+    #[must_use]
+    pub fn dead_bytes(&self) -> u64 {
+        self.dead_bytes
     }
 
     /// Runs one slice: as much of the work as `budget` allows. The task is done when it has reclaimed as much up to `compacted` as
@@ -132,7 +139,11 @@ impl CompactTask {
         loop {
             if progress.finished == progress.target {
                 if progress.finished >= compacted {
-                    return self.sweep.step(store, sweep_mode, budget);
+                    let Step::Done(left) = self.sweep.step(store, sweep_mode, budget)? else {
+                        return Ok(Step::Yield);
+                    };
+                    self.dead_bytes = left.unwrap_or(0);
+                    return Ok(Step::Done(left.is_some()));
                 }
                 // Each scan has a fixed target. It starts at the previous compaction's revision, whose tombstones had to be kept
                 // until now.

@@ -21,6 +21,8 @@ pub(super) struct Sweep {
     is_full_sweep: bool,
     /// Whether a stretch was skipped, so that dead rows remain.
     has_dead_rows: bool,
+    /// The approximate size of the dead rows in the skipped stretches.
+    skipped_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -41,13 +43,14 @@ enum Search {
 }
 
 impl Sweep {
-    /// Runs one slice: as much of the work as `budget` allows. When done, returns whether dead rows remain.
+    /// Runs one slice: as much of the work as `budget` allows. When done, returns the approximate size of the dead rows that
+    /// remain, if any do.
     pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
         sweep_mode: SweepMode,
         budget: &mut Budget,
-    ) -> Outcome<Step<bool>> {
+    ) -> Outcome<Step<Option<u64>>> {
         self.work(store, sweep_mode, budget)
             .map_err(|error| PageBatch::extend(error, |batch| self.look_ahead(store, batch)))
     }
@@ -57,7 +60,7 @@ impl Sweep {
         store: &mut W,
         sweep_mode: SweepMode,
         budget: &mut Budget,
-    ) -> Outcome<Step<bool>> {
+    ) -> Outcome<Step<Option<u64>>> {
         self.is_full_sweep &= sweep_mode == SweepMode::Everything;
         loop {
             if let Some(current) = &mut self.current {
@@ -74,7 +77,10 @@ impl Sweep {
                     let needs_second_pass =
                         sweep_mode == SweepMode::Everything && !self.is_full_sweep;
                     if !self.has_dead_rows || !needs_second_pass {
-                        return Ok(Step::Done(std::mem::take(self).has_dead_rows));
+                        let ended = std::mem::take(self);
+                        return Ok(Step::Done(
+                            ended.has_dead_rows.then_some(ended.skipped_bytes),
+                        ));
                     }
                     *self = Self {
                         is_full_sweep: true,
@@ -135,8 +141,10 @@ impl Sweep {
             if let Some(dead) = self.rows_to_sweep(&current_entry)? {
                 return Ok(Search::Found(dead));
             }
+            let key = current_entry.key()?;
             self.has_dead_rows = true;
-            self.next = Stretch::from_key(&current_entry.key()?)?.next();
+            self.skipped_bytes += StretchStats::read(&key, current_entry.record())?.dead_bytes;
+            self.next = Stretch::from_key(&key)?.next();
             entry = cursor.next()?;
         }
         Ok(Search::End)
@@ -150,6 +158,7 @@ impl Sweep {
             if !dead.stats.is_mostly_dead() {
                 dead.save(store)?;
                 self.has_dead_rows = true;
+                self.skipped_bytes += dead.stats.dead_bytes;
                 self.next = stretch.next();
                 return Ok(());
             }

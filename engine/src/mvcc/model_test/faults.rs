@@ -153,6 +153,10 @@ impl Writer for FaultyStore<'_> {
         self.store.allow_format(format);
     }
 
+    fn used_bytes(&self) -> u64 {
+        self.store.used_bytes()
+    }
+
     fn note_packed_value(&mut self) {
         self.store.note_packed_value();
     }
