@@ -16,7 +16,8 @@ use reeve_engine::btree::Store;
 use reeve_engine::command::{LeaseCheckpoint, Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
 use reeve_engine::mvcc::{
-    Budget, Digest, Events, ResponseMode, SpaceEstimate, Step, warm_cache, with_upcoming_pages,
+    Budget, Digest, Events, HistoryLedger, ResponseMode, SpaceEstimate, Step, warm_cache,
+    with_upcoming_pages,
 };
 use reeve_engine::pages::{PageAccessError, PageFault};
 use reeve_raft::{Entry, EntryKind};
@@ -225,6 +226,10 @@ impl Pipeline {
 
     pub(crate) fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    pub(crate) fn ledger_mut(&mut self) -> &mut HistoryLedger {
+        self.applier.ledger_mut()
     }
 
     /// The `RequestId::member` value of this process.

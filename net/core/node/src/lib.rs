@@ -51,9 +51,9 @@ pub use membership::{
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CatchUpStatus, CheckpointOptions, HandoverWait,
     LeaseCheckpointOptions, LeaseRequest, LeaseResponse, LogRetention, Node, Obstacle, PageFiles,
-    ProposalRefusal, PublishedRoot, SnapshotOptions, Stall, Started, Status, StepRefusal,
-    TooManyLeaseRequests, Turn, TurnStage, force_with_jump, has_other_voters, recover_page_files,
-    reset_copied_checkpoints,
+    ProposalRefusal, PublishedRoot, RevisionAge, SnapshotOptions, SpaceUsage, Stall, Started,
+    Status, StepRefusal, TooManyLeaseRequests, Turn, TurnStage, counted_bytes, force_with_jump,
+    has_other_voters, recover_page_files, reset_copied_checkpoints,
 };
 pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
@@ -106,7 +106,7 @@ pub struct NodeOptions {
     pub snapshots: SnapshotOptions,
     /// Ticks between corruption checks; 0 disables them.
     pub comparison_ticks: u64,
-    /// Automatic compaction, which runs while this member is the leader.
+    /// The retention until [`Node::set_auto_compaction`] changes it.
     pub auto_compaction: Option<AutoCompaction>,
     /// Whether and how precisely this member records the remaining TTLs of leases while it leads.
     pub lease_checkpoints: LeaseCheckpointOptions,

@@ -3,7 +3,7 @@
 use super::settings::Config;
 use super::url::Url;
 use reeve_api::settings::DEFAULT_QUOTA_BYTES;
-use reeve_api::settingspb::{ClusterSettings, Quota, Retention};
+use reeve_api::settingspb::{ClusterSettings, Quota, Retention, Switch};
 use reeve_node::AutoCompaction;
 use reeve_platform::duration::format_duration;
 use reeve_platform::log::LogValue;
@@ -40,6 +40,7 @@ impl Config {
         ClusterSettings {
             quota: (self.storage.quota_backend_bytes != 0).then_some(Quota { bytes }),
             retention: self.auto_compaction().unwrap_or_default().map(retention),
+            compact_by_space: (self.storage.compact_by_space).then_some(Switch { is_on: true }),
             ..ClusterSettings::default()
         }
     }

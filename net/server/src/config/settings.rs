@@ -213,6 +213,10 @@ group! {
         /// revisions. 0 disables auto compaction.
         "auto-compaction-retention" = "0" => auto_compaction_retention: String;
 
+        /// Compact the oldest history when the store nears its quota, so that writes do not fail. At least a twentieth of the quota
+        /// is kept as history.
+        "compact-by-space" = "false" => compact_by_space: bool;
+
         /// Defragment at startup if that frees at least this many megabytes (0 disables it).
         "bootstrap-defrag-threshold-megabytes" = "0" => bootstrap_defrag_threshold_megabytes: u64;
 

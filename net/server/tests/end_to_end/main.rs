@@ -10,6 +10,8 @@
 #[cfg(test)]
 mod authorization;
 #[cfg(test)]
+mod automatic_compaction;
+#[cfg(test)]
 mod bad_input;
 #[cfg(test)]
 mod browsers;

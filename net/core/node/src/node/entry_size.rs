@@ -17,7 +17,8 @@ pub enum ProposalRefusal {
         /// The maximum entry size in bytes.
         limit: usize,
     },
-    /// Retry shortly: the WAL is behind, the page file is growing, or pages are being loaded to estimate the command's size.
+    /// Retry shortly: the WAL is behind, the page file is growing, pages are being loaded to estimate the command's size, or
+    /// compaction by space is making room.
     #[error("waiting for space in the WAL or the page file: retry the proposal")]
     AwaitsRoom,
     /// The disk is full, and the command does not fit in the page file.

@@ -32,6 +32,7 @@ mod recovery;
 mod replication;
 mod retention;
 mod snapshots;
+mod space_usage;
 mod status;
 mod storage;
 mod sweep_debt;
@@ -40,7 +41,7 @@ mod turn;
 mod version;
 mod wal_space;
 
-pub use auto_compaction::AutoCompaction;
+pub use auto_compaction::{AutoCompaction, RevisionAge};
 pub use checkpoint_options::CheckpointOptions;
 pub use entry_size::ProposalRefusal;
 pub use forcing::{force_with_jump, has_other_voters, reset_copied_checkpoints};
@@ -50,6 +51,7 @@ pub use progress::{HandoverWait, Obstacle, Stall};
 pub use recovery::Started;
 pub use retention::LogRetention;
 pub use snapshots::{CatchUpStatus, PageFiles, SnapshotOptions, recover_page_files};
+pub use space_usage::{SpaceUsage, counted_bytes};
 pub use status::Status;
 pub use turn::{PublishedRoot, Turn, TurnStage};
 pub use version::CLUSTER_VERSION;
@@ -58,7 +60,7 @@ use crate::forwarding::{DedupTable, Forwarding};
 use crate::{NodeError, NodeOptions};
 use admission::Admission;
 use applying::Applying;
-use auto_compaction::CompactionSchedule;
+use auto_compaction::{AutoCompactor, Proposer};
 use background::Background;
 use checkpoints::{Activity, Checkpoints, PageFile, Slice};
 use corruption_check::CorruptionChecks;
@@ -100,7 +102,7 @@ pub struct Node<D> {
     admission: Admission,
     time_marks: TimeMarks,
     version_proposals: VersionProposals,
-    auto_compaction: Option<CompactionSchedule>,
+    auto_compaction: AutoCompactor,
 
     // The state machine and its readers.
     applying: Applying,
@@ -263,9 +265,6 @@ impl<D: Disk> Node<D> {
         let files = self.incoming.page_files();
         self.outgoing.advance(raft, storage, files, now_ms, turn)?;
         (self.corruption_checks).run(raft, marks, &mut storage.pipeline, turn);
-        if let Some(schedule) = &mut self.auto_compaction {
-            schedule.run(raft, marks, &storage.state(), now_ms, turn);
-        }
         self.background.run(background::Context {
             storage,
             checkpoints: &mut self.checkpoints,
@@ -276,6 +275,7 @@ impl<D: Disk> Node<D> {
                 || self.admission.has_reserved_runs(),
             waits_for_pages: self.background.waits_for_pages,
         })?;
+        self.compact_automatically(now_ms, turn);
         self.write_out(now_ms, turn)?;
         let target = self.admission.take_transfer_target();
         if self.progress.act(&mut self.raft, target, turn) {
@@ -286,6 +286,17 @@ impl<D: Disk> Node<D> {
         let (raft, storage) = (&mut self.raft, &mut self.storage);
         let (outgoing, files) = (&self.outgoing, self.incoming.page_files());
         (self.retention).adapt_to_load(raft, storage, outgoing, files, is_file_idle, now_ms)
+    }
+
+    /// It follows the sweep, so that writes which wait for room resume in the turn that frees it.
+    fn compact_automatically(&mut self, now_ms: u64, turn: &mut Turn) {
+        let proposer = &mut Proposer {
+            raft: &mut self.raft,
+            marks: &mut self.time_marks,
+            forwarding: &mut self.forwarding,
+        };
+        let is_sweeping = (self.background.housekeeping).has_work(self.storage.state().compacted);
+        (self.auto_compaction).run(proposer, &mut self.storage, is_sweeping, now_ms, turn);
     }
 
     /// Starts or continues a write-out, and resizes the page file.

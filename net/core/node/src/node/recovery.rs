@@ -4,7 +4,7 @@ use super::forced_jump::ForcedJump;
 use super::forcing::force_new_cluster;
 use super::log_io::consensus_entry;
 use super::{
-    Admission, Applying, Background, Checkpoints, CompactionSchedule, CorruptionChecks, DedupTable,
+    Admission, Applying, AutoCompactor, Background, Checkpoints, CorruptionChecks, DedupTable,
     Forwarding, Incoming, IopsLimit, Leases, LogIo, Node, Outgoing, PageFiles, Progress, Reads,
     Retention, Storage, TimeMarks, VersionProposals, WatchedDisk,
 };
@@ -98,7 +98,7 @@ impl<D: Disk> Node<D> {
             admission: Admission::default(),
             time_marks: TimeMarks::new(storage.wal.largest_entry()),
             version_proposals: VersionProposals::new(has_left_cluster),
-            auto_compaction: options.auto_compaction.map(CompactionSchedule::new),
+            auto_compaction: AutoCompactor::new(options.auto_compaction),
             applying: Applying::new(state.revision),
             reads: Reads::default(),
             leases: Leases::new(lessor, &options),

@@ -1,7 +1,7 @@
 //! The node's state, as the host can read it.
 
 use super::members::is_alone;
-use super::{HandoverWait, Node, Stall};
+use super::{HandoverWait, Node, RevisionAge, SpaceUsage, Stall};
 use crate::ApplyWait;
 use crate::membership::FOUNDING_TERM;
 use bytes::Bytes;
@@ -168,6 +168,25 @@ impl<D: Disk> Node<D> {
     #[must_use]
     pub fn reclaimed_revision(&self) -> i64 {
         self.background.housekeeping.reclaimed_revision()
+    }
+
+    /// How much of the store is current keys, and how much is history.
+    #[must_use]
+    pub fn space_usage(&self) -> SpaceUsage {
+        SpaceUsage::of(&self.storage, self.auto_compaction.by_space.is_active())
+    }
+
+    /// Whether compaction by space keeps the store within the quota, so that the host must not reject writes because of the quota.
+    /// If they have to wait, [`propose`](Self::propose) says so.
+    #[must_use]
+    pub fn can_make_room(&self) -> bool {
+        self.auto_compaction.by_space.can_make_room()
+    }
+
+    /// How long revisions have existed, oldest first, for [`restore_revision_ages`](Self::restore_revision_ages).
+    #[must_use]
+    pub fn revision_ages(&self, now_ms: u64) -> Vec<RevisionAge> {
+        (self.auto_compaction.ages).saved(self.storage.state().revision, now_ms)
     }
 
     /// On a leader, the members that receive a snapshot or the entries after it.

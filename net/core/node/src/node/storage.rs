@@ -6,7 +6,7 @@ use crate::apply::Pipeline;
 use crate::phrases::DISK_FULL;
 use crate::prefetch::Prefetcher;
 use reeve_engine::btree::Store;
-use reeve_engine::mvcc::State;
+use reeve_engine::mvcc::{HistoryLedger, State};
 use reeve_engine::wal::{Space, Wal};
 
 /// The WAL, the store, and the pipeline that applies the entries of the one to the other.
@@ -38,6 +38,10 @@ impl Storage {
     /// The replicated state, including entries that are applied but not yet published.
     pub(super) fn state(&self) -> State {
         self.pipeline.applier().state()
+    }
+
+    pub(super) fn ledger(&self) -> &HistoryLedger {
+        self.pipeline.applier().ledger()
     }
 
     /// Whether the applied index is below the last index that the WAL had at startup.

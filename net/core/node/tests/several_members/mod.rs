@@ -4,6 +4,7 @@
 
 mod auto_compaction;
 mod catch_up;
+mod compaction_by_space;
 mod corruption_check;
 mod forwarding;
 mod full_disks;

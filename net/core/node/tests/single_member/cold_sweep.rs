@@ -272,7 +272,7 @@ fn compact_under_load(quota_percent: u64, load_ms: fn(&[PageFault]) -> u64) -> S
             used_bytes < quota,
             "the quota is full, from {quota_percent}%"
         );
-        member.node.set_free_quota(quota - used_bytes);
+        member.node.set_quota(quota);
     }
 
     println!(

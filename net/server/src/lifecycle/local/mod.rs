@@ -123,6 +123,7 @@ fn builder(options: &Options, directory: &Path, number: u16) -> Result<Builder, 
         .client_url(&client_url)
         .peer_url(&peer_url)
         .flag("initial-cluster-token", token)
+        .flag("compact-by-space", true)
         .with_profiler()
         // If the disk is full, the member reports that to its clients.
         .logger(move |_, line| drop((&log).write_all(format!("{line}\n").as_bytes())));

@@ -3,6 +3,7 @@
 //! The file is a sequence of frames: the length of a [`Saved`] message and its CRC-32, as 4-byte little-endian numbers, and the
 //! message. It is a cache that is never fsynced. Reading stops at the first bad frame, and the member then knows fewer times.
 
+use super::saved_ages::SavedAges;
 use super::timeline::{Change, Sample};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message as _;
@@ -35,6 +36,9 @@ pub(super) struct Saved {
     /// What the cluster's clock had reached at a graceful stop.
     #[prost(int64, tag = "5")]
     pub(super) stopped_ms: i64,
+    /// The ages of all revisions, which replace those of earlier frames.
+    #[prost(message, optional, tag = "6")]
+    pub(super) ages: Option<SavedAges>,
 }
 
 /// Writes the file on a thread of its own, because even a buffered write can wait for the disk.
@@ -70,6 +74,7 @@ pub(super) fn load(member: &Path, cluster_identity: u64) -> Saved {
         all.samples.extend(frame.samples);
         all.changes.extend(frame.changes);
         (all.entries, all.stopped_ms) = (frame.entries, frame.stopped_ms);
+        all.ages = frame.ages;
     }
     all
 }
@@ -138,7 +143,8 @@ impl JournalFile {
         let Some(last_index) = saved.samples.last().map(|sample| sample.index) else {
             return;
         };
-        let (count, replaces) = (saved.samples.len(), self.saved_index == 0);
+        let count = saved.samples.len() + saved.ages.as_ref().map_or(0, SavedAges::count);
+        let replaces = self.saved_index == 0;
         if self.frames.try_send((saved, replaces)).is_ok() {
             self.saved_index = last_index;
             self.appended_samples += if replaces { 0 } else { count };

@@ -5,6 +5,7 @@ mod describe;
 mod entries;
 mod file;
 mod log_clock;
+mod saved_ages;
 mod timeline;
 mod wall_clock;
 
@@ -20,6 +21,7 @@ use reeve_api::clock::TOLERANCE_MS;
 use reeve_api::journalpb::{Entry, JournalRequest, JournalResponse, RevisionAtResponse};
 use reeve_engine::mvcc::State;
 use reeve_node::{AppliedEntry, Node};
+use saved_ages::{HostTime, SavedAges};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -43,6 +45,16 @@ const MAX_RESPONSE_ENTRIES: u32 = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Journal(Mutex<Contents>);
 
+/// When the oldest revision that is not compacted was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HistoryStart {
+    /// By the cluster's clock.
+    pub(crate) time_ms: i64,
+    pub(crate) age: Duration,
+    /// The revision is older still, by an unknown time.
+    pub(crate) is_lower_bound: bool,
+}
+
 #[derive(Debug, Default)]
 struct Contents {
     entries: Entries,
@@ -52,6 +64,9 @@ struct Contents {
     clock: LogClock,
     file: Option<JournalFile>,
     saved_at: Option<Instant>,
+    /// The ages for the next save, and the revision up to which they reach.
+    ages: Option<SavedAges>,
+    aged_revision: i64,
     /// [`Node::superseded_checkpoint`] after the last turn.
     superseded_checkpoint: Option<u64>,
     cluster_identity: u64,
@@ -171,6 +186,14 @@ impl Contents {
         }
     }
 
+    /// `now_ms` is the time of the node's clock.
+    fn update_ages(&mut self, node: &Node<TimedDisk>, now_ms: u64) {
+        let revision = node.state().revision;
+        if self.file.is_some() && std::mem::replace(&mut self.aged_revision, revision) != revision {
+            self.ages = Some(SavedAges::new(&node.revision_ages(now_ms), HostTime::now()));
+        }
+    }
+
     fn save_if_due(&mut self, now: Instant) {
         if self.saved_at.is_none_or(|at| now >= at + SAVE_INTERVAL) {
             self.save(now);
@@ -205,6 +228,7 @@ impl Contents {
             cluster_identity: self.cluster_identity,
             samples,
             changes,
+            ages: self.ages.clone(),
             ..Saved::default()
         }
     }
@@ -216,11 +240,16 @@ impl Journal {
     }
 
     /// Loads the journal's file from the member directory, and keeps it up to date. Call it before the node's first turn.
-    pub(crate) fn open_file(&self, member: &Path, node: &Node<TimedDisk>) {
+    pub(crate) fn open_file(&self, member: &Path, node: &mut Node<TimedDisk>) {
         let mut journal = self.lock();
         journal.cluster_identity = node.cluster_identity();
         if journal.cluster_identity != 0 {
-            journal.restore(file::load(member, node.cluster_identity()), &node.state());
+            let mut saved = file::load(member, node.cluster_identity());
+            journal.ages = saved.ages.take();
+            journal.restore(saved, &node.state());
+        }
+        if let Some(ages) = &journal.ages {
+            node.restore_revision_ages(&ages.at(HostTime::now()));
         }
         match JournalFile::start(member) {
             Ok(file) => journal.file = Some(file),
@@ -258,14 +287,17 @@ impl Journal {
     }
 
     /// Starts saving the new part of the timeline, if that is due. Call it on every tick.
-    pub(crate) fn save(&self) {
-        self.lock().save_if_due(Instant::now());
+    pub(crate) fn save(&self, node: &Node<TimedDisk>, now_ms: u64) {
+        let mut journal = self.lock();
+        journal.update_ages(node, now_ms);
+        journal.save_if_due(Instant::now());
     }
 
     /// Saves the whole journal, so that an archiver can continue after the restart. Call it after the node's last turn.
-    pub(crate) fn close(&self, node: &mut Node<TimedDisk>, has_caught_up: bool) {
+    pub(crate) fn close(&self, node: &mut Node<TimedDisk>, has_caught_up: bool, now_ms: u64) {
         self.record(node, has_caught_up);
         let mut journal = self.lock();
+        journal.update_ages(node, now_ms);
         let saved = Saved {
             entries: journal.entries.to_bytes(),
             stopped_ms: journal.clock.reached_ms(local_time()),
@@ -361,6 +393,19 @@ impl Journal {
             .iter()
             .map(|revision| journal.timeline.time_of(*revision));
         times.map(Option::unwrap_or_default).collect()
+    }
+
+    /// `None` if nothing was written, or if no time is known.
+    pub(crate) fn history_start(&self, compacted: i64) -> Option<HistoryStart> {
+        let journal = self.lock();
+        // Revision 1 is the empty store.
+        let (time_ms, is_lower_bound) = journal.timeline.latest_time_of(compacted.max(2))?;
+        let age_ms = journal.clock.now_ms(local_time()).saturating_sub(time_ms);
+        Some(HistoryStart {
+            time_ms,
+            age: Duration::from_millis(age_ms.max(0).cast_unsigned()),
+            is_lower_bound,
+        })
     }
 
     /// The user who wrote each revision; empty if there was none, or the entry is no longer in the journal.

@@ -146,6 +146,14 @@ impl Timeline {
         (!sample.follows_gap).then_some(sample.time_ms)
     }
 
+    /// The time by which `revision` was written, and whether it may have been written much earlier.
+    pub(super) fn latest_time_of(&self, revision: i64) -> Option<(i64, bool)> {
+        let count = self.count(|sample| sample.revision < revision);
+        let sample = self.get(count)?;
+        let has_dropped_samples = count == 0 && self.older.len() == OLDER_SAMPLES;
+        Some((sample.time_ms, sample.follows_gap || has_dropped_samples))
+    }
+
     pub(super) fn oldest_time_ms(&self) -> i64 {
         self.get(0).map_or(0, |sample| sample.time_ms)
     }

@@ -20,7 +20,7 @@ use hash_cache::HashCache;
 use quota_exemption::QuotaExemption;
 use reeve_engine::auth::AuthState;
 use reeve_engine::command::Body;
-use reeve_node::{FOUNDING_TERM, Node};
+use reeve_node::{FOUNDING_TERM, Node, SpaceUsage};
 use rollback::Rollback;
 use space_alarm::SpaceAlarm;
 use stall::PublishedStall;
@@ -60,6 +60,9 @@ pub(crate) struct Published {
     used_bytes: AtomicU64,
     quota_bytes: AtomicU64,
     settings: Mutex<Arc<Settings>>,
+    /// Compaction by space keeps the store within the quota.
+    can_make_room: AtomicBool,
+    space: Mutex<SpaceUsage>,
     /// The disk is full, so requests that grow the store are rejected.
     no_space: AtomicBool,
     /// Applying entries is stalled because the disk is full.
@@ -96,10 +99,6 @@ pub(crate) struct Published {
     failed: Mutex<Option<FatalError>>,
 }
 
-/// Slightly more than the size of an empty store. This space cannot be freed, so it does not count against the quota. As in etcd,
-/// even the smallest quota then allows a few keys.
-const EMPTY_STORE_BYTES: u64 = 96 << 10;
-
 /// The node's status after a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeStatus {
@@ -112,6 +111,7 @@ pub(crate) struct NodeStatus {
     pub(crate) reclaimed_revision: i64,
     pub(crate) file_bytes: u64,
     pub(crate) used_bytes: u64,
+    pub(crate) can_make_room: bool,
     pub(crate) no_space: bool,
     pub(crate) waits_for_space: bool,
     pub(crate) frozen: bool,
@@ -138,6 +138,7 @@ impl NodeStatus {
             reclaimed_revision: node.reclaimed_revision(),
             file_bytes: status.file_bytes,
             used_bytes: status.used_bytes,
+            can_make_room: node.can_make_room(),
             no_space: status.no_space,
             waits_for_space: status.waits_for_space,
             frozen: freeze::is_active(node.alarms()),
@@ -177,6 +178,8 @@ impl Published {
             stopping: AtomicBool::default(),
             file_bytes: AtomicU64::default(),
             used_bytes: AtomicU64::default(),
+            can_make_room: AtomicBool::default(),
+            space: Mutex::default(),
             no_space: AtomicBool::default(),
             waits_for_space: AtomicBool::default(),
             space_alarm: SpaceAlarm::default(),
@@ -226,6 +229,7 @@ impl Published {
         }
         let was_full = self.is_out_of_space();
         self.committed.store(status.committed, Ordering::Relaxed);
+        (self.can_make_room).store(status.can_make_room, Ordering::Relaxed);
         self.file_bytes.store(status.file_bytes, Ordering::Relaxed);
         self.used_bytes.store(status.used_bytes, Ordering::Relaxed);
         self.reclaimed_revision
@@ -314,19 +318,30 @@ impl Published {
 
     /// The bytes in use that count against the quota.
     pub(crate) fn counted_bytes(&self) -> u64 {
-        self.used_bytes().saturating_sub(EMPTY_STORE_BYTES)
+        reeve_node::counted_bytes(self.used_bytes())
     }
 
-    /// The bytes that are left of the quota, or 0 if there is none.
-    pub(crate) fn free_quota_bytes(&self) -> u64 {
-        self.quota_bytes().saturating_sub(self.counted_bytes())
+    /// How much of the store is current keys and how much is history, as of the last tick.
+    pub(crate) fn space(&self) -> SpaceUsage {
+        let space = self.space.lock();
+        space.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_space(&self, space: SpaceUsage) {
+        *self.space.lock().unwrap_or_else(PoisonError::into_inner) = space;
     }
 
     /// Whether the disk is full or the quota is exceeded. Both the rejection of writes and the NOSPACE alarm use this check, so
-    /// they always agree.
+    /// they always agree. While compaction by space can make room, writes wait in the sequencer instead.
     pub(crate) fn is_out_of_space(&self) -> bool {
         let quota = self.quota_bytes();
-        self.no_space.load(Ordering::Relaxed) || (quota != 0 && self.counted_bytes() >= quota)
+        let is_exceeded = quota != 0 && self.counted_bytes() >= quota;
+        self.no_space.load(Ordering::Relaxed) || (is_exceeded && !self.can_make_room())
+    }
+
+    /// Whether compaction by space keeps the store within the quota.
+    pub(crate) fn can_make_room(&self) -> bool {
+        self.can_make_room.load(Ordering::Relaxed)
     }
 
     /// Whether there is space for a request that grows the store. If not, this raises the NOSPACE alarm.
@@ -468,6 +483,7 @@ mod tests {
             });
             published.is_out_of_space()
         };
+        const EMPTY_STORE_BYTES: u64 = 96 << 10;
         assert!(is_out_of_space(EMPTY_STORE_BYTES + 1000, false));
         assert!(!is_out_of_space(EMPTY_STORE_BYTES + 999, false));
         assert!(

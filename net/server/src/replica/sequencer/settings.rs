@@ -53,6 +53,8 @@ impl SettingsWatch {
 fn apply(settings: Arc<Settings>, node: &mut Node<TimedDisk>, published: &Published) {
     let effective = &settings.effective;
     node.set_auto_compaction(effective.retention.and_then(auto_compaction));
+    node.set_quota(effective.quota.unwrap_or_default().bytes);
+    node.set_compact_by_space(effective.compact_by_space.unwrap_or_default().is_on);
     published.set_settings(settings);
 }
 

@@ -148,6 +148,7 @@ impl Sequencer {
         on_removal: impl Fn(),
     ) -> Result<(), NodeError> {
         self.published.journal.record(&mut self.node, false);
+        self.published.set_space(self.node.space_usage());
         self.membership
             .connect(&self.node, &self.peers.links, &self.published);
 
@@ -329,7 +330,9 @@ impl Sequencer {
             // A reactor whose queue is full misses this, but it serves nothing anyway.
             self.reactors.notify_all(|| ToReactor::StallChanged);
         }
-        published.journal.save();
+        published.journal.save(node, self.timing.now_ms());
+        published.set_space(node.space_usage());
+        self.monitors.quota.tick(published);
         members::publish_diverged(node, published);
         record_catch_ups(node.catching_up().collect());
         record_ranks(node.leader_rank(), node.handover_waits());
@@ -454,7 +457,6 @@ impl Sequencer {
         }
         self.monitors.quota.check(&self.published);
         self.node.save_space(self.monitors.quota.is_nearly_used());
-        self.node.set_free_quota(self.published.free_quota_bytes());
 
         // Events enter the ring before any reply leaves, so that a progress request that follows a write's response covers that
         // write.
@@ -484,7 +486,11 @@ impl Sequencer {
     fn finish(mut self) -> Result<(), NodeError> {
         self.node.seal(self.timing.now_ms(), &mut self.turn)?;
         let journal = &self.published.journal;
-        journal.close(&mut self.node, self.tokens.has_caught_up);
+        journal.close(
+            &mut self.node,
+            self.tokens.has_caught_up,
+            self.timing.now_ms(),
+        );
         Ok(())
     }
 }

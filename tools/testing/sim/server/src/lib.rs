@@ -27,7 +27,7 @@ mod scheduler;
 mod world;
 
 pub use liveness::permanent_fault_names;
-pub use options::{FAULT_NAMES, SeedProperty};
+pub use options::{FAULT_NAMES, SMALL_QUOTA, SeedProperty};
 pub use report::{Check, Finding, Summary};
 pub use round_trips::{Caller, Cost, Setting};
 pub use run::{Run, planted_bugs, run_seeds, silence_servers};

@@ -98,6 +98,8 @@ pub(crate) struct Storage {
     pub(crate) catchup_entries: u64,
     pub(crate) large_store_keys: u64,
     pub(crate) has_auto_compaction: bool,
+    /// Whether the members have the [`SMALL_QUOTA`] and compact by space, while clients keep overwriting keys.
+    pub(crate) compacts_by_space: bool,
 }
 
 /// The clients of a run.
@@ -204,6 +206,9 @@ pub enum SeedProperty {
 /// The size of the largest values.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 
+/// The quota of a run that is short of space.
+pub const SMALL_QUOTA: u64 = 1 << 20;
+
 impl Options {
     /// Draws the options from this thread's random numbers.
     pub(crate) fn draw(planted: Planted) -> Self {
@@ -241,6 +246,7 @@ impl Options {
                 catchup_entries: pick(&[0, 10, 100_000]),
                 large_store_keys: pick(&[10, u64::MAX]),
                 has_auto_compaction: chance(15),
+                compacts_by_space: false,
             },
             workload,
             faults,
@@ -289,6 +295,22 @@ impl Options {
             permanent_fault: seed,
             ..self
         }
+    }
+
+    /// Adapts the options to a run in which history fills the quota many times, while leaders change and followers are slow.
+    pub(crate) fn short_of_space(mut self) -> Self {
+        self.voters = self.voters.max(3);
+        self.faults = vec![
+            Fault::Kill,
+            Fault::LeaderTransfer,
+            Fault::SlowDisk,
+            Fault::Partition,
+        ];
+        (self.forces_clusters, self.restores, self.loses_disks) = (false, false, false);
+        self.storage.compacts_by_space = true;
+        self.workload.keys_per_zone = self.workload.keys_per_zone.min(10);
+        self.workload.max_value_bytes = 100;
+        self
     }
 
     /// The leader rank of the machine with this number.

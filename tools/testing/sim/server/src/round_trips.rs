@@ -139,6 +139,7 @@ impl Setting {
                 catchup_entries: 100_000,
                 large_store_keys: u64::MAX,
                 has_auto_compaction: false,
+                compacts_by_space: false,
             },
             faults: Vec::new(),
             ..options

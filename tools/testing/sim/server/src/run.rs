@@ -61,6 +61,15 @@ impl Run {
         outcome.map(|(summary, ())| summary)
     }
 
+    /// Runs the seed with a small quota and compaction by space. A write that fails for lack of space is a finding.
+    ///
+    /// # Errors
+    /// The first check that failed.
+    pub fn run_short_of_space(&self) -> Result<Summary, Finding> {
+        let outcome = self.run_scenario(Options::short_of_space, scenario::run);
+        outcome.map(|(summary, ())| summary)
+    }
+
     /// Runs `scenario` with the options that `adapt` makes of the seed's, and also returns its output.
     pub(crate) fn run_scenario<T: Default + Send + 'static>(
         &self,

@@ -162,7 +162,7 @@ async fn start(world: &Rc<World>) {
     } else {
         COMMAND_FORMAT
     });
-    if options.storage.has_auto_compaction {
+    if options.storage.has_auto_compaction || options.storage.compacts_by_space {
         world.history.borrow_mut().compaction_requested = i64::MAX;
     }
     use_every_member(world).await;
@@ -202,6 +202,11 @@ fn start_clients(world: &Rc<World>) -> Vec<Task<()>> {
     }
     if workload.max_value_bytes > 100 && chance(25) {
         clients.push(spawn(demanding::send_burst(shared())));
+    }
+    if world.options.storage.compacts_by_space {
+        let writer = |_| spawn(kv::overwrite(Client::new(world, User::Root)));
+        clients.extend((0..8).map(writer));
+        return clients;
     }
     if world.options.checks_liveness {
         return clients;

@@ -126,6 +126,18 @@ fn a_healthy_majority_serves_despite_permanent_faults() {
     }
 }
 
+#[test]
+fn no_write_fails_for_lack_of_space_with_compaction_by_space() {
+    let mut total = Summary::default();
+    let seeds = size(2, 4, 40);
+    for run in runs_with(&[]).take(seeds as usize) {
+        let outcome = run.run_short_of_space();
+        total.add(&outcome.unwrap_or_else(|finding| panic!("seed {}: {finding}", run.seed)));
+    }
+    let quotas = total.of("overwritten bytes") / reeve_server_sim::SMALL_QUOTA;
+    assert!(quotas >= 2 * seeds, "{total}");
+}
+
 /// Release 0.3.0 had this bug. The seed selects the first permanent fault.
 #[test]
 fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {

@@ -93,6 +93,11 @@ impl Housekeeping {
         self.sweep.is_none()
     }
 
+    /// Whether history up to `compacted` remains that a sweep can remove, now or once the store is near its quota.
+    pub(crate) fn has_work(&self, compacted: i64) -> bool {
+        !self.is_idle() || self.is_due(compacted, true)
+    }
+
     pub(super) fn swept_bytes(&self) -> u64 {
         self.swept_bytes
     }
@@ -137,6 +142,11 @@ impl Housekeeping {
             self.run_slice(wants_full_sweep, cx)?;
             // A compaction may have arrived during the sweep that has just ended.
             cx.turn.work_left |= self.is_idle() && self.is_due(compacted, false);
+        }
+
+        // A saved ledger may be older than the last sweep.
+        if !self.has_work(compacted) {
+            cx.storage.pipeline.ledger_mut().note_swept(0);
         }
 
         // Pins would keep the swept pages from being reused.
@@ -195,6 +205,7 @@ impl Housekeeping {
             freed_bytes: used_bytes.saturating_sub(storage.store.used_bytes()),
         };
         storage.sweep_debt.pay(work);
+        storage.pipeline.ledger_mut().note_freed(work.freed_bytes);
         if let Some(started_at) = started_at {
             (cx.turn.measured).note_compacted(started_at, sweep.task.take_compacted_count());
         }
@@ -206,6 +217,10 @@ impl Housekeeping {
         match step {
             Ok(Step::Yield) => cx.turn.work_left = true,
             Ok(Step::Done(has_dead_rows)) => {
+                if is_latest {
+                    let ledger = storage.pipeline.ledger_mut();
+                    ledger.note_swept(sweep.task.dead_bytes());
+                }
                 self.reclaimed = sweep.target;
                 self.swept = Swept::new(has_dead_rows);
                 self.sweep = None;

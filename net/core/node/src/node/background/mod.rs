@@ -4,6 +4,7 @@ mod context;
 mod defragmentation;
 mod housekeeping;
 mod large_store;
+mod ledger;
 
 pub(super) use context::Context;
 
@@ -19,6 +20,7 @@ pub(super) struct Background {
     pub(super) housekeeping: Housekeeping,
     layout_migration: LayoutMigration,
     pub(super) defragmentation: Defragmentation,
+    has_ledger_work: bool,
     /// The tasks are waiting for pages to be loaded. Other work continues.
     pub(super) waits_for_pages: bool,
 }
@@ -29,6 +31,7 @@ impl Background {
             housekeeping: Housekeeping::new(store)?,
             layout_migration: LayoutMigration::new(large_store_keys),
             defragmentation: Defragmentation::default(),
+            has_ledger_work: false,
             waits_for_pages: false,
         })
     }
@@ -36,6 +39,7 @@ impl Background {
     /// Runs one bounded step of each task. The layout migration and defragmentation wait for the sweep, so they follow it.
     pub(super) fn run(&mut self, mut cx: Context<'_>) -> Result<(), NodeError> {
         self.housekeeping.step(&mut cx)?;
+        self.has_ledger_work = ledger::step(&self.housekeeping, &mut cx)?;
         self.layout_migration.step(&self.housekeeping, &mut cx)?;
         self.defragmentation.step(&mut self.housekeeping, &mut cx)?;
         self.waits_for_pages = cx.waits_for_pages;
@@ -45,6 +49,7 @@ impl Background {
     /// Whether a task is running and has its pages.
     pub(super) fn is_busy(&self) -> bool {
         let is_running = !self.housekeeping.is_idle()
+            || self.has_ledger_work
             || self.layout_migration.is_running()
             || self.defragmentation.is_running();
         is_running && !self.waits_for_pages

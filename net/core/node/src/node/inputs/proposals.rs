@@ -17,6 +17,10 @@ impl<D: Disk> Node<D> {
     /// [`ProposalRefusal`]; nothing was appended to the Raft log.
     pub fn propose(&mut self, command: Bytes) -> Result<(), ProposalRefusal> {
         check_entry_size(&self.storage.wal, command.len())?;
+        if (self.auto_compaction.by_space).holds(&command, &self.storage) {
+            return Err(ProposalRefusal::AwaitsRoom);
+        }
+
         if self.raft.is_leader() {
             self.admit_and_propose(command, Origin::Clients)?;
         } else if self.raft.leader().is_none() {
@@ -38,7 +42,8 @@ impl<D: Disk> Node<D> {
         }
 
         let may_forward = self.raft.leader().is_some()
-            && check_entry_size(&self.storage.wal, command.len()).is_ok();
+            && check_entry_size(&self.storage.wal, command.len()).is_ok()
+            && !(self.auto_compaction.by_space).holds(&command, &self.storage);
         if may_forward {
             self.forwarding.add_stamped(command, stamp);
         }

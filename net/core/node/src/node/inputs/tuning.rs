@@ -1,7 +1,7 @@
 //! The settings that the host changes while the node runs, as its watchers, memory, quota and round trips change. All others are
 //! [options](crate::NodeOptions).
 
-use crate::node::{AutoCompaction, CompactionSchedule, Node};
+use crate::node::{AutoCompaction, Node, RevisionAge};
 use reeve_engine::disk::Disk;
 use reeve_raft::FollowerCommit;
 
@@ -28,17 +28,25 @@ impl<D: Disk> Node<D> {
         self.storage.sweep_debt.set_near_quota(saves_space);
     }
 
-    /// Reports the bytes that are left of the space quota, or 0 if there is none. The fewer they are, the more a sweep slows writers.
-    pub fn set_free_quota(&mut self, bytes: u64) {
-        self.storage.sweep_debt.set_free_quota(bytes);
+    /// Sets the space quota, or 0 for none. The host enforces it. The less of it is left, the more a sweep slows writers.
+    pub fn set_quota(&mut self, bytes: u64) {
+        self.auto_compaction.by_space.quota = bytes;
     }
 
-    /// Changes the retention of automatic compaction. `None` turns it off.
-    pub fn set_auto_compaction(&mut self, mode: Option<AutoCompaction>) {
-        if mode != self.options.auto_compaction {
-            self.options.auto_compaction = mode;
-            self.auto_compaction = mode.map(CompactionSchedule::new);
-        }
+    /// Sets whether the oldest history is compacted when the store nears the quota. The default is `false`.
+    pub fn set_compact_by_space(&mut self, is_enabled: bool) {
+        self.auto_compaction.by_space.is_enabled = is_enabled;
+    }
+
+    /// Changes the retention. If it differs from the previous one, the leader compacts what has expired at once.
+    pub fn set_auto_compaction(&mut self, retention: Option<AutoCompaction>) {
+        self.auto_compaction.set_retention(retention);
+    }
+
+    /// Passes on the [`revision_ages`](Self::revision_ages) of an earlier run, plus the time that is known to have passed since.
+    /// Call it before the first turn. The ages are those at the time 0 of the turns' clock.
+    pub fn restore_revision_ages(&mut self, ages: &[RevisionAge]) {
+        self.auto_compaction.ages.restore(ages);
     }
 
     /// Sets this member's part in follower commit, which is off by default.

@@ -137,7 +137,7 @@ impl Member {
         self.allow_downgrade(&started)?;
         let is_copy = self.detect_copy(&mut started.node);
         warn_if_unverified(started.node.origin());
-        (self.published.journal).open_file(self.directory(), &started.node);
+        (self.published.journal).open_file(self.directory(), &mut started.node);
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
 

@@ -2,7 +2,7 @@
 
 use super::client::{Client, ErrorOutcome};
 use super::connection::{Failure, REFUSED_IN_LARGE_MESSAGE};
-use super::requests::{get_all, key, put, put_request, random_request, txn, value};
+use super::requests::{get_all, key, put, put_request, random_key, random_request, txn, value};
 use crate::checks::{Invocation, User, ZONES};
 use crate::random::{between, chance};
 use crate::scheduler::{self, MILLISECOND, sleep};
@@ -190,5 +190,22 @@ pub(crate) async fn run(client: Client) {
             client.disconnect();
         }
         sleep(between(0, 600 * MILLISECOND)).await;
+    }
+}
+
+/// Overwrites keys with values of 10 KB, most of which are incompressible.
+pub(crate) async fn overwrite(client: Client) {
+    const VALUE_BYTES: usize = 10_000;
+    let world = Rc::clone(&client.world);
+    while world.is_active() {
+        let put = put_request(random_key(&world), value(&world, VALUE_BYTES));
+        if client
+            .execute(txn([Request::RequestPut(put)]))
+            .await
+            .is_some()
+        {
+            crate::report::count_many("overwritten bytes", VALUE_BYTES as u64);
+        }
+        sleep(between(0, 100 * MILLISECOND)).await;
     }
 }

@@ -190,6 +190,10 @@ impl Machine {
         config.raft.snapshot_catchup_entries = options.storage.catchup_entries;
         config.storage.checkpoint_bytes = options.storage.dirty_bytes;
         config.storage.auto_compaction_retention = retention.to_owned();
+        if options.storage.compacts_by_space {
+            config.storage.compact_by_space = true;
+            config.storage.quota_backend_bytes = crate::options::SMALL_QUOTA.cast_signed();
+        }
         config.recovery.bump_amount = self.bump_amount.get();
 
         config.auth.auth_token_ttl = TOKEN_TTL / SECOND;
