@@ -232,6 +232,11 @@ impl Messages {
         }
     }
 
+    /// The length of the current message, once its prefix is complete.
+    pub fn announced_bytes(&self) -> Option<usize> {
+        (usize::from(self.prefix_filled) == PREFIX_BYTES).then_some(self.announced as usize)
+    }
+
     /// The bytes of memory held for the current message.
     pub fn held_bytes(&self) -> usize {
         self.partial.capacity()

@@ -31,6 +31,7 @@ fn context() -> RequestContext {
         deadline: None,
         connection: Rc::new(connection),
         counts: MethodCounts::of(kv_methods::TXN),
+        passes: None,
     }
 }
 

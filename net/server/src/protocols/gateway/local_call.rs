@@ -40,6 +40,7 @@ impl LocalCall {
             deadline: None,
             connection,
             counts: router.counts(index),
+            passes: None,
         };
         let responses = if let Method::Unary(handler) = handler {
             let (transport, id, responses) = GatewayCall::begin(Requests::Buffered(None));

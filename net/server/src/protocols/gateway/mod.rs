@@ -132,6 +132,7 @@ impl Gateway {
             deadline,
             connection,
             counts: router.counts(index),
+            passes: None,
         };
         let receiver = match (handler, requests) {
             (Method::Unary(handler), Requests::Buffered(message)) => {

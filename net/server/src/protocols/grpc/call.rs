@@ -96,6 +96,8 @@ pub(crate) trait CallTransport {
     ) -> Poll<Result<usize, Disconnected>>;
     /// Records that the handler of a unary call has released its request. This may happen long after the client has reset the call.
     fn release_request(&self, _bytes: usize) {}
+    /// Records that a large request waits for a limit, so that further ones wait before they arrive.
+    fn hold_back(&self) {}
 }
 
 /// The handle for responding to one unary call, at any later time on the same reactor.
@@ -299,6 +301,16 @@ impl Responder {
             transport.release_request(self.request_bytes.take());
         }
         Ok(())
+    }
+
+    /// [Parks](Self::park) a request that must wait for a limit. If it is large, the transport holds back its client's further ones.
+    pub(crate) fn hold_back(&self) -> Result<(), Status> {
+        if let Some(transport) = &self.transport
+            && self.request_bytes.get() > UNCHARGED_BYTES
+        {
+            transport.hold_back();
+        }
+        self.park()
     }
 
     /// Awaits a resource that other requests hold, unless the call ends first. The request is [parked](Self::park) if that takes long.

@@ -45,6 +45,7 @@ mod tests {
                 deadline: None,
                 connection: Rc::new(connection),
                 counts: MethodCounts::of("/t.T/Greet"),
+                passes: None,
             };
             check_client_version(&context, false).map_err(|status| status.code)
         };

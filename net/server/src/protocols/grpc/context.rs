@@ -2,10 +2,10 @@
 
 use super::metadata::Metadata;
 use crate::metrics::MethodCounts;
-use crate::runtime::client_load::ClientLoad;
+use crate::runtime::client_load::{ClientLoad, Pass};
 use crate::runtime::transport::RemoteAddress;
 use bytes::Bytes;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -55,6 +55,8 @@ pub(crate) struct RequestContext {
     pub(crate) connection: Rc<ConnectionInfo>,
     /// The method's metrics, which count messages and status codes.
     pub(crate) counts: MethodCounts,
+    /// Set if the client's limits have admitted the request before it arrived.
+    pub(crate) passes: Option<Rc<RefCell<Vec<Pass>>>>,
 }
 
 impl RequestContext {

@@ -40,7 +40,7 @@ pub(crate) use framing::message_failure;
 pub(crate) use retained::{ServingCharge, charge_retained};
 pub(crate) use router::MethodIndex;
 pub(crate) use slow::{BeginTrace, CallOutcome, SHORT_STAGE, SlowCall, SlowCalls, Stage};
-pub(crate) use throttle::{Admission, ResponseThrottle, Throttle};
+pub(crate) use throttle::{Admission, Limiter, ResponseThrottle, Throttle};
 pub(crate) use timeout::parse_timeout;
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::{
     retained::ServingCharge,
     slow::{SlowCalls, Timer},
     status::Status,
+    throttle::Limiter,
 };
 use crate::metrics::MethodCounts;
 use crate::runtime::client_load::Directory;
@@ -52,6 +53,7 @@ pub(crate) struct Router {
     endless: Rc<()>,
     /// The connections that the router serves.
     pub(crate) directory: Rc<Directory>,
+    pub(crate) limiter: Option<Rc<dyn Limiter>>,
     /// Makes the handlers of the endless methods return. It may run more than once.
     pub(crate) on_shutdown: Option<Box<dyn Fn()>>,
 }

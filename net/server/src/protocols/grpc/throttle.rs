@@ -1,13 +1,27 @@
-//! The hook through which an operator's limit reaches a streaming call.
+//! The hooks through which an operator's limit reaches a streaming call, and a request that is still arriving.
 
+use super::context::RequestContext;
 use super::status::Status;
-use crate::runtime::client_load::Controls;
+use crate::runtime::client_load::{Controls, Pass};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// Resolves once a request may be handled.
-pub(crate) type Admission<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + 'a>>;
+pub(crate) type Admission<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, Status>> + 'a>>;
+
+/// Admits a unary request of which only the size is known, so that its transport can hold it back.
+pub(crate) trait Limiter {
+    /// Whether any limit applies to the request.
+    fn applies_to(&self, context: &RequestContext) -> bool;
+    /// Waits until the limits admit the request. Calls `before_wait` unless they do so at once.
+    fn admit<'a>(
+        &'a self,
+        context: &'a RequestContext,
+        request_bytes: usize,
+        before_wait: &'a dyn Fn(),
+    ) -> Admission<'a, Vec<Pass>>;
+}
 
 /// Paces the messages of one call.
 pub(crate) trait Throttle {

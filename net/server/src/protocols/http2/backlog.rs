@@ -51,7 +51,9 @@ impl Connection {
                 ReadyCall::Unary { request, .. } => {
                     (request.needs_memory(), request.serving_bytes())
                 }
-                ReadyCall::Streaming { .. } | ReadyCall::Plain { .. } => (false, 0),
+                ReadyCall::Streaming { .. } | ReadyCall::Held { .. } | ReadyCall::Plain { .. } => {
+                    (false, 0)
+                }
             };
             let queue = if needs_memory {
                 &backlog.awaiting_memory

@@ -35,6 +35,16 @@ pub(super) enum End {
     Plain,
 }
 
+/// Whether the message of a unary call may arrive, as far as the limits on its client are concerned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// Its size is not known yet.
+    #[default]
+    Undecided,
+    Held,
+    Free,
+}
+
 /// The approximate memory overhead of a queued message, so that empty messages count too.
 const MESSAGE_OVERHEAD: usize = 64;
 
@@ -60,6 +70,7 @@ pub(super) struct Incoming {
     pub(super) reservation_age_checks: u32,
     /// The call is in the queue for a reservation.
     pub(super) awaits_reservation: bool,
+    pub(super) hold: Hold,
     /// The client has sent its last byte.
     pub(super) complete: bool,
 }

@@ -43,6 +43,12 @@ pub(super) enum ReadyCall {
         method: MethodIndex,
         context: RequestContext,
     },
+    /// A unary call whose message of `bytes` gets no window until the limits on its client admit it.
+    Held {
+        call: CallId,
+        context: RequestContext,
+        bytes: usize,
+    },
     /// A request that is not gRPC; its body is fetched by [`Calls::poll_message`].
     Plain { call: CallId, request: Box<Request> },
 }
@@ -62,6 +68,7 @@ impl ReadyCall {
         match self {
             ReadyCall::Unary { call, .. }
             | ReadyCall::Streaming { call, .. }
+            | ReadyCall::Held { call, .. }
             | ReadyCall::Plain { call, .. } => *call,
         }
     }
@@ -80,7 +87,7 @@ struct ReadContext<'a> {
 pub(super) struct Calls {
     pub(super) limits: Rc<Limits>,
     pub(super) budget: &'static MemoryBudget,
-    info: Rc<ConnectionInfo>,
+    pub(super) info: Rc<ConnectionInfo>,
     /// The protocols that the listener allows.
     pub(super) traffic: Traffic,
     pub(super) connection: Connection,
@@ -223,7 +230,7 @@ impl Calls {
                 end_stream,
             } => {
                 let body = read_context.input.get(piece.range()).unwrap_or_default();
-                self.handle_body(stream, body, end_stream, read_context.ready);
+                self.handle_body(stream, body, end_stream, read_context);
             }
             Event::Reset { stream, .. } => self.remove(stream),
             Event::WindowOpened { stream } => self.continue_sending(stream),
@@ -307,6 +314,7 @@ impl Calls {
             deadline,
             connection: Rc::clone(&self.info),
             counts: read_context.router.counts(index),
+            passes: None,
         };
         let mut call = Call::new(id, head, BodyHandling::Streaming);
         call.deadline = deadline;
@@ -332,13 +340,19 @@ impl Calls {
     }
 
     /// Feeds body bytes to a call, and completes it if they were the last.
-    fn handle_body(&mut self, id: CallId, body: &[u8], complete: bool, ready: &mut Vec<ReadyCall>) {
+    fn handle_body(
+        &mut self,
+        id: CallId,
+        body: &[u8],
+        complete: bool,
+        read_context: &mut ReadContext<'_>,
+    ) {
         let Some(call) = self.table.get(id) else {
             return;
         };
         call.incoming.complete = complete;
         let limit = self.limits.max_message_bytes;
-        let failure = split_messages(call, body, limit, &mut self.inflow, ready);
+        let failure = split_messages(call, body, limit, &mut self.inflow, read_context.ready);
         self.inflow.recount(&mut call.incoming);
         if complete {
             call.wake_message();
@@ -353,6 +367,8 @@ impl Calls {
         } else if complete {
             self.send_refusal(id);
         } else {
+            let held = self.hold_if_limited(id, read_context.router);
+            read_context.ready.extend(held);
             self.replenish_window(id);
         }
     }
@@ -452,6 +468,7 @@ impl Calls {
         }
         if sweep {
             self.expire_reservations();
+            self.age_hold_back();
             self.shrink_unused_windows(now);
         }
         self.update_back_pressure();

@@ -7,7 +7,7 @@
 //! soon as memory for serving them can be reserved. This cannot deadlock, because a message with a reservation can complete without
 //! input on any other stream.
 
-use super::call::{BodyHandling, Incoming};
+use super::call::{BodyHandling, Hold, Incoming};
 use super::calls::{Calls, UnaryRequest};
 use super::limits::CONNECTION_SHARE_BYTES;
 use super::windows::{Windows, may_finish, may_grant};
@@ -34,6 +34,9 @@ const WITHHOLD_WINDOW_BYTES: usize = 256 * 1024;
 /// While memory is short, a message must arrive within this many timeout checks (one per second) after its memory was reserved.
 pub(super) const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
 
+/// A connection stays throttled for this many timeout checks after its requests have last waited for a limit.
+const HOLD_BACK_CHECKS: u32 = 10;
+
 /// The memory of one connection's requests, in bytes.
 #[derive(Debug)]
 pub(super) struct Inflow {
@@ -54,6 +57,8 @@ pub(super) struct Inflow {
     windows: Windows,
     is_throttled: bool,
     holds_window: bool,
+    /// The remaining timeout checks for which a limit keeps the connection throttled.
+    hold_back_checks: u32,
 }
 
 impl Inflow {
@@ -74,6 +79,7 @@ impl Inflow {
             windows: Windows::new(budget, max_message_bytes, now),
             is_throttled: false,
             holds_window: false,
+            hold_back_checks: 0,
         }
     }
 
@@ -278,6 +284,7 @@ impl Calls {
         let has_no_reservations = inflow.reserved == 0 && inflow.awaiting.is_empty();
         if inflow.is_throttled
             && has_no_reservations
+            && inflow.hold_back_checks == 0
             && !is_exhausted
             && buffered <= share(pool) / 2
         {
@@ -288,6 +295,21 @@ impl Calls {
             is_exhausted && self.inflow.ready >= WITHHOLD_WINDOW_BYTES && self.inflow.reserved == 0;
         if holds != std::mem::replace(&mut self.inflow.holds_window, holds) {
             self.connection.pause_window_updates(holds);
+        }
+    }
+
+    /// Throttles the connection, because a large request waits for a limit.
+    pub(super) fn hold_back(&mut self) {
+        self.inflow.hold_back_checks = HOLD_BACK_CHECKS;
+        if !self.inflow.is_throttled {
+            self.throttle(true);
+        }
+    }
+
+    /// Counts a timeout check towards the end of [`Calls::hold_back`], unless requests still wait.
+    pub(super) fn age_hold_back(&mut self) {
+        if self.info.load.limited_calls.get() == 0 {
+            self.inflow.hold_back_checks = self.inflow.hold_back_checks.saturating_sub(1);
         }
     }
 
@@ -310,7 +332,8 @@ impl Calls {
             _ => (STREAMING_WINDOWS / (self.streaming + self.plain).max(1))
                 .clamp(THROTTLED_WINDOW, LIGHT_CONNECTION_BYTES),
         };
-        if incoming.complete || (incoming.waiting_bytes >= full / 2 && incoming.reserved == 0) {
+        let is_behind = incoming.waiting_bytes >= full / 2 && incoming.reserved == 0;
+        if incoming.complete || is_behind || incoming.hold == Hold::Held {
             return;
         }
 

@@ -2,13 +2,14 @@
 //!
 //! `calls` is the state machine for calls and responses, without I/O. `serve` drives it on a socket, with one write per connection
 //! in each iteration of the event loop. `plain` passes requests other than gRPC to a [`Handler`](crate::protocols::http::Handler). `inflow`,
-//! `windows` and `backlog` keep requests within the memory budget. The rest of the server does not depend on HTTP/2.
+//! `windows` and `backlog` keep requests within the memory budget, and `held` within their client's limits. The rest of the server does not depend on HTTP/2.
 
 mod backlog;
 mod call;
 mod calls;
 mod carrier;
 mod debug_log;
+mod held;
 mod inflow;
 mod limits;
 mod plain;

@@ -258,6 +258,13 @@ impl Connection {
             } => {
                 start_streaming(self.service.router.method(method).1, context, this, call);
             }
+            ReadyCall::Held {
+                call,
+                context,
+                bytes,
+            } => {
+                reactor::spawn(this.admit_held(call, context, bytes)).detach();
+            }
             ReadyCall::Plain { call, request } => plain::start(this, call, request),
         }
     }
@@ -614,6 +621,10 @@ impl CallTransport for Connection {
 
     fn release_request(&self, bytes: usize) {
         self.change().release_request(bytes);
+    }
+
+    fn hold_back(&self) {
+        self.change().hold_back();
     }
 
     fn release_response_slot(&self) {

@@ -1,7 +1,6 @@
 //! What the reactors of a member share: the operator's rules, and a mailbox for each reactor's inquiries about its connections.
 
-use super::bucket::Rates;
-use super::limit::Limit;
+use super::limit::{Limit, Terms};
 use super::selector::Selector;
 use super::usage::Usage;
 use crate::runtime::reactor::{Capacity, MailboxReceiver, MailboxSender, Priority, mailbox};
@@ -38,37 +37,50 @@ impl Rules {
         self.limits.is_empty() && self.logged.is_empty() && self.level.is_none()
     }
 
-    /// Sets or replaces a client's limit. Returns `None` if that would make more than `max` limits.
-    pub(crate) fn set_limit(
+    /// Changes the terms of a client's limit. The limit exists while it has any. Returns its state after the change.
+    pub(crate) fn change_limit(
         &mut self,
-        client: Selector,
-        rates: Rates,
-        until: Instant,
-        max: usize,
-    ) -> Option<Arc<Limit>> {
-        if let Some(limit) = self.limits.iter().find(|limit| limit.client == client) {
-            limit.replace(rates, until);
-            return Some(Arc::clone(limit));
-        }
-        if self.limits.len() >= max {
-            return None;
-        }
+        client: &Selector,
+        change: impl FnOnce(&mut Terms),
+    ) -> pb::Limit {
+        let index = self.limits.iter().position(|limit| limit.client == *client);
+        let index = index.unwrap_or_else(|| {
+            self.last_id += 1;
+            self.limits.push(Limit::new(self.last_id, client.clone()));
+            self.limits.len() - 1
+        });
 
-        self.last_id += 1;
-        let limit = Limit::new(self.last_id, client, rates, until);
-        self.limits.push(Arc::clone(&limit));
-        Some(limit)
+        let limit = Arc::clone(&self.limits[index]);
+        let mut terms = limit.terms();
+        change(&mut terms);
+        limit.set_terms(terms);
+        if terms == Terms::default() {
+            self.limits.remove(index);
+        }
+        limit.to_message()
     }
 
-    /// Lifts the limits that `ends` selects, and returns their last state.
-    pub(crate) fn lift_limits(&mut self, ends: impl Fn(&Limit) -> bool) -> Vec<pb::Limit> {
+    /// The limits with temporary terms, and when those end.
+    pub(crate) fn temporary_limits(&self) -> impl Iterator<Item = (&Arc<Limit>, Instant)> {
+        let limits = self.limits.iter();
+        limits.filter_map(|limit| Some((limit, limit.terms().temporary?.1)))
+    }
+
+    /// Lifts the temporary limits that `ends` selects by client and end, and returns their last state.
+    pub(crate) fn lift_limits(
+        &mut self,
+        ends: impl Fn(&Selector, Instant) -> bool,
+    ) -> Vec<pb::Limit> {
+        let ended = self.temporary_limits();
+        let ended = ended.filter(|(limit, until)| ends(&limit.client, *until));
+        let ended = Vec::from_iter(ended.map(|(limit, _)| Arc::clone(limit)));
+
         let lift = |limit: Arc<Limit>| {
             let message = limit.to_message();
-            limit.lift();
+            self.change_limit(&limit.client, |terms| terms.temporary = None);
             message
         };
-        let ended = self.limits.extract_if(.., |limit| ends(limit));
-        ended.map(lift).collect()
+        ended.into_iter().map(lift).collect()
     }
 }
 

@@ -1,63 +1,78 @@
-//! A limit on one client: a token bucket and a FIFO queue, which all reactors share.
+//! A limit on one client, which all reactors share.
 
-use super::bucket::{Bucket, Rates};
+use super::bucket::Rates;
 use super::selector::Selector;
+use super::shares::{Demand, Flow, Shares};
 use crate::runtime::reactor;
+use crate::runtime::thread_reply::ThreadReply;
 use reeve_api::clientspb as pb;
-use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// The bounds of the queue.
-const MAX_WAITING: usize = 4096;
-const MAX_WAITING_BYTES: u64 = 16 << 20;
+/// While requests wait, the tokens that have accrued are handed out at this interval.
+const PACE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The first request in the queue checks the bucket at least this often, because the limit may change.
-const MAX_SLEEP: Duration = Duration::from_millis(100);
-const MIN_SLEEP: Duration = Duration::from_millis(1);
+/// Receives what a request has paid for its response, once it is admitted.
+type Waiter = Arc<ThreadReply<u64>>;
 
-#[derive(Debug)]
+/// The rates that an operator has set for a client. Temporary ones replace the permanent ones until they end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) temporary: Option<(Rates, Instant)>,
+    pub(crate) permanent: Option<Rates>,
+}
+
+impl Terms {
+    fn rates(self) -> Rates {
+        let temporary = self.temporary.map(|(rates, _)| rates);
+        temporary.or(self.permanent).unwrap_or_default()
+    }
+}
+
 pub(crate) struct Limit {
     pub(crate) id: u64,
     pub(crate) client: Selector,
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
 struct State {
-    bucket: Bucket,
-    until: Instant,
-    /// The waiting requests, by ticket.
-    queue: BTreeMap<u64, Option<Waker>>,
-    queued_bytes: u64,
-    last_ticket: u64,
+    terms: Terms,
+    shares: Shares<Waiter>,
+    /// A task is running that admits the waiting requests.
+    has_pacer: bool,
     refused: u64,
 }
 
 /// The admission of one request. Dropping it settles the charge for the response.
+#[derive(Debug)]
 pub(crate) struct Pass {
     limit: Arc<Limit>,
-    estimate: u64,
+    flow: Flow,
+    paid: u64,
     response_bytes: Option<u64>,
 }
 
-/// A place in the queue. Dropping it lets the next request advance.
+/// A place in the queue. Dropping it withdraws the request.
 pub(crate) struct Place {
     limit: Arc<Limit>,
+    flow: Flow,
     ticket: u64,
-    request_bytes: u64,
+    waiter: Waiter,
+}
+
+impl std::fmt::Debug for Limit {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.debug_tuple("Limit").field(&self.client).finish()
+    }
 }
 
 impl Limit {
-    pub(super) fn new(id: u64, client: Selector, rates: Rates, until: Instant) -> Arc<Self> {
+    /// A limit that admits everything until it gets its terms.
+    pub(super) fn new(id: u64, client: Selector) -> Arc<Self> {
         let state = Mutex::new(State {
-            bucket: Bucket::new(rates, Instant::now()),
-            until,
-            queue: BTreeMap::new(),
-            queued_bytes: 0,
-            last_ticket: 0,
+            terms: Terms::default(),
+            shares: Shares::new(Rates::default(), Instant::now()),
+            has_pacer: false,
             refused: 0,
         });
         Arc::new(Limit { id, client, state })
@@ -67,124 +82,127 @@ impl Limit {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the rates. The requests that wait keep their places.
-    pub(super) fn replace(&self, rates: Rates, until: Instant) {
-        let mut state = self.lock();
-        (state.bucket, state.until) = (Bucket::new(rates, Instant::now()), until);
+    /// Changes the state, and admits the requests that can be paid for, before and after.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let (mut state, now, mut admitted) = (self.lock(), Instant::now(), Vec::new());
+        state.shares.advance(now, &mut admitted);
+        let outcome = change(&mut state);
+        state.shares.advance(now, &mut admitted);
+
+        // Waking a task may drop its place, which takes the lock.
+        drop(state);
+        for (waiter, paid) in admitted {
+            waiter.send(paid);
+        }
+        outcome
     }
 
-    /// Admits all requests, including those that wait.
-    pub(super) fn lift(&self) {
-        let (requests, bytes) = (None, None);
-        self.replace(Rates { requests, bytes }, Instant::now());
+    pub(crate) fn terms(&self) -> Terms {
+        self.lock().terms
     }
 
-    pub(crate) fn has_expired(&self, now: Instant) -> bool {
-        self.lock().until <= now
+    /// The requests that wait keep their places.
+    pub(super) fn set_terms(&self, terms: Terms) {
+        self.update(|state| {
+            state.terms = terms;
+            if terms.rates() != state.shares.rates() {
+                state.shares.set_rates(terms.rates(), Instant::now());
+            }
+        });
     }
 
-    fn pass(self: &Arc<Self>, estimate: u64) -> Pass {
+    fn pass(self: &Arc<Self>, flow: Flow, paid: u64) -> Pass {
         Pass {
             limit: Arc::clone(self),
-            estimate,
+            flow,
+            paid,
             response_bytes: None,
         }
     }
 
     /// Admits a request, unless it would have to wait.
-    pub(crate) fn try_pass(self: &Arc<Self>, request_bytes: u64) -> Option<Pass> {
-        let mut state = self.lock();
-        if !state.queue.is_empty() {
-            return None;
-        }
-        let estimate = state.bucket.take(request_bytes, Instant::now()).ok()?;
-        Some(self.pass(estimate))
+    pub(crate) fn try_pass(self: &Arc<Self>, demand: Demand) -> Option<Pass> {
+        let paid = self.update(|state| state.shares.try_admit(demand))?;
+        Some(self.pass(demand.flow, paid))
     }
 
-    /// Queues a request, unless the queue is full.
-    pub(crate) fn enqueue(self: &Arc<Self>, request_bytes: u64) -> Option<Place> {
-        let mut state = self.lock();
-        if state.queue.len() >= MAX_WAITING || state.queued_bytes >= MAX_WAITING_BYTES {
-            return None;
+    /// Queues a request, unless its connection has used up its share of the queue.
+    pub(crate) fn enqueue(self: &Arc<Self>, demand: Demand) -> Option<Place> {
+        let waiter = Waiter::default();
+        let (ticket, had_pacer) = self.update(|state| {
+            let ticket = state.shares.enqueue(demand, Arc::clone(&waiter))?;
+            Some((ticket, std::mem::replace(&mut state.has_pacer, true)))
+        })?;
+        if !had_pacer {
+            reactor::spawn(Arc::clone(self).pace()).detach();
         }
 
-        state.last_ticket += 1;
-        state.queued_bytes += request_bytes;
-        let ticket = state.last_ticket;
-        state.queue.insert(ticket, None);
         Some(Place {
             limit: Arc::clone(self),
+            flow: demand.flow,
             ticket,
-            request_bytes,
+            waiter,
         })
     }
 
-    /// Charges a message of a stream.
-    pub(crate) fn charge(&self, bytes: u64) {
-        self.lock().bucket.settle(0, Some(bytes), Instant::now());
+    /// Admits the waiting requests, and returns when none is left.
+    async fn pace(self: Arc<Self>) {
+        let continues = |state: &mut State| {
+            state.has_pacer = state.shares.waiting() > 0;
+            state.has_pacer
+        };
+        while self.update(continues) {
+            reactor::sleep(PACE_INTERVAL).await;
+        }
     }
 
-    /// Whether streams must wait before they send more.
-    pub(crate) fn lacks_bytes(&self) -> bool {
-        !self.lock().bucket.delay_of_bytes(Instant::now()).is_zero()
+    /// Charges a message of a stream.
+    pub(crate) fn charge(&self, flow: Flow, bytes: u64) {
+        self.update(|state| state.shares.charge(flow, bytes));
+    }
+
+    /// Whether the streams of a flow must wait before they send more.
+    pub(crate) fn holds(&self, flow: Flow) -> bool {
+        let may_hold = self.lock().shares.holds(flow);
+        may_hold && self.update(|state| state.shares.holds(flow))
+    }
+
+    pub(crate) fn end_stream(&self, flow: Flow) {
+        self.update(|state| state.shares.end_stream(flow));
     }
 
     pub(crate) fn count_refusal(&self) {
         self.lock().refused += 1;
     }
 
+    /// The limit that is in force.
     pub(crate) fn to_message(&self) -> pb::Limit {
         let state = self.lock();
         let rate = |rate: Option<u64>| rate.map(|per_second| pb::Rate { per_second });
-        let remaining = state.until.saturating_duration_since(Instant::now());
+        let remaining = |(_, until): (_, Instant)| until.saturating_duration_since(Instant::now());
+        let remaining = state.terms.temporary.map(remaining).unwrap_or_default();
         pb::Limit {
             client: Some(self.client.to_message()),
-            requests: rate(state.bucket.rates.requests),
-            bytes: rate(state.bucket.rates.bytes),
+            requests: rate(state.shares.rates().requests),
+            bytes: rate(state.shares.rates().bytes),
             seconds: remaining.as_secs_f64().ceil() as u32,
             id: self.id,
-            waiting: state.queue.len() as u64,
+            waiting: state.shares.waiting() as u64,
             refused: state.refused,
         }
     }
 }
 
 impl Place {
-    /// Waits until the request is the first in the queue, and then for its tokens.
     pub(crate) async fn wait(self) -> Pass {
-        poll_fn(|cx| {
-            let queue = &mut self.limit.lock().queue;
-            if queue.keys().next() == Some(&self.ticket) {
-                return Poll::Ready(());
-            }
-            queue.insert(self.ticket, Some(cx.waker().clone()));
-            Poll::Pending
-        })
-        .await;
-
-        loop {
-            let taken = (self.limit.lock().bucket).take(self.request_bytes, Instant::now());
-            match taken {
-                Ok(estimate) => return self.limit.pass(estimate),
-                Err(delay) => reactor::sleep(delay.clamp(MIN_SLEEP, MAX_SLEEP)).await,
-            }
-        }
+        let paid = self.waiter.wait().await;
+        self.limit.pass(self.flow, paid)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut state = self.limit.lock();
-        let own_waker = state.queue.remove(&self.ticket);
-        state.queued_bytes -= self.request_bytes;
-        let next = state.queue.values_mut().next().and_then(Option::take);
-
-        // Waking a task, or dropping its last waker, may drop its place, which takes the lock.
-        drop(state);
-        drop(own_waker);
-        if let Some(next) = next {
-            next.wake();
-        }
+        (self.limit).update(|state| state.shares.cancel(self.flow, self.ticket));
     }
 }
 
@@ -198,47 +216,7 @@ impl Pass {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        let bucket = &mut self.limit.lock().bucket;
-        bucket.settle(self.estimate, self.response_bytes, Instant::now());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use futures_lite::future::poll_once;
-    use std::pin::pin;
-
-    fn closed_limit() -> Arc<Limit> {
-        let (requests, bytes) = (Some(0), None);
-        let client = Selector::User("a".to_owned());
-        Limit::new(1, client, Rates { requests, bytes }, Instant::now())
-    }
-
-    #[test]
-    fn the_queue_is_bounded_in_requests_and_in_bytes() {
-        for (request_bytes, places) in [(10, MAX_WAITING), (1 << 20, 16)] {
-            let limit = closed_limit();
-            let queued = Vec::from_iter(std::iter::from_fn(|| limit.enqueue(request_bytes)));
-            assert_eq!(queued.len(), places);
-            drop(queued);
-            assert!(limit.enqueue(request_bytes).is_some());
-        }
-    }
-
-    #[test]
-    fn requests_pass_in_the_order_of_their_arrival() {
-        reactor::run_here(async {
-            let limit = closed_limit();
-            let [first, second] = [(); 2].map(|()| limit.enqueue(0).unwrap());
-            let mut second = pin!(second.wait());
-            limit.lift();
-            assert!(limit.try_pass(0).is_none());
-            assert!(poll_once(&mut second).await.is_none());
-
-            first.wait().await;
-            second.await;
-            assert!(limit.try_pass(0).is_some());
-        });
+        let (flow, paid, response_bytes) = (self.flow, self.paid, self.response_bytes);
+        (self.limit).update(|state| state.shares.settle(flow, paid, response_bytes));
     }
 }

@@ -10,13 +10,18 @@ mod limit;
 mod prefixes;
 mod renewals;
 mod selector;
+mod shares;
 mod usage;
+
+#[cfg(test)]
+mod shares_test;
 
 pub(crate) use bucket::Rates;
 pub(crate) use controls::{CloseQuery, Controls, Inquiry, ListQuery, MAX_SAMPLES, Rules};
 pub(crate) use directory::{Directory, Tally};
 pub(crate) use limit::{Limit, Pass};
 pub(crate) use selector::{Origin, Selector};
+pub(crate) use shares::{Demand, Flow};
 pub(crate) use usage::{Totals, Usage};
 
 use bytes::Bytes;
@@ -51,6 +56,10 @@ pub(crate) struct ClientLoad {
     pub(crate) usage: Arc<Usage>,
     /// The calls that wait for a limit.
     pub(crate) limited_calls: Cell<u32>,
+    /// The size of its last response under a limit, which is the estimate for the next.
+    pub(crate) last_response: Cell<Option<u64>>,
+    /// The end of the current second, and its probes in that second.
+    pub(crate) probes: Cell<Option<(Instant, u32)>>,
     /// The numbers of its watch streams in the reactor's hub.
     pub(crate) watch_streams: RefCell<BTreeSet<u64>>,
     /// The latest user comes first.

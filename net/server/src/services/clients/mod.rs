@@ -1,5 +1,6 @@
 //! The Clients service, which shows and controls the clients of this member.
 
+mod admission;
 mod close;
 mod gate;
 mod keys;
@@ -101,7 +102,7 @@ pub(super) fn register(router: &mut Router, clients: &Rc<Clients>) {
 
     let this = Rc::clone(clients);
     router.unary_message(clients_methods::SET_LIMIT, move |context, request| {
-        ready(this.set_limit(&context, request))
+        Rc::clone(&this).set_limit(context, request)
     });
     let this = Rc::clone(clients);
     router.unary_message(clients_methods::LIFT_LIMIT, move |context, request| {

@@ -3,12 +3,15 @@
 use super::{Clients, bounded, invalid, selector};
 use crate::metrics::{Exposition, Kind};
 use crate::protocols::grpc::{Code, RequestContext, Status};
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::client_load::{Controls, Rates, Rules, Selector};
 use crate::runtime::reactor;
 use reeve_api::clientspb as pb;
 use reeve_doctor::limits::{BYTES_METRIC, COUNT_METRIC, REQUESTS_METRIC};
+use reeve_engine::auth::load_user;
 use reeve_platform::always;
 use reeve_platform::log::{Level, override_level};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +45,21 @@ fn log_limit(message: &str, limit: &pb::Limit, by: &str) {
     );
 }
 
+/// Refuses a limit on a user that no request can have, such as a mistyped one. It needs no quorum.
+async fn require_user(handle: &SequencerHandle, user: &str) -> Result<(), Status> {
+    if !handle.published.auth().enabled {
+        let text = "requests have no user while authentication is disabled: limit an address or a certificate name";
+        return Err(Status::new(Code::FailedPrecondition, text));
+    }
+
+    let found = handle.read(|reader| load_user(&reader.view(), user.as_bytes()));
+    if found.await?.is_none() {
+        let text = format!("user {user:?} does not exist: `reevectl user list` lists the users");
+        return Err(Status::new(Code::FailedPrecondition, text));
+    }
+    Ok(())
+}
+
 impl Clients {
     /// The caller, for the log.
     pub(super) fn operator(&self, context: &RequestContext) -> String {
@@ -62,9 +80,9 @@ impl Clients {
         outcome
     }
 
-    pub(super) fn set_limit(
-        &self,
-        context: &RequestContext,
+    pub(super) async fn set_limit(
+        self: Rc<Self>,
+        context: RequestContext,
         request: pb::SetLimitRequest,
     ) -> Result<pb::SetLimitResponse, Status> {
         let limit = request.limit.unwrap_or_default();
@@ -77,15 +95,19 @@ impl Clients {
         if rates.requests.is_none() && rates.bytes.is_none() {
             return Err(invalid("a limit needs a rate of requests or of bytes"));
         }
-        if matches!(client, Selector::User(_)) && !self.handle.published.auth().enabled {
-            let text = "requests have no user while authentication is disabled: limit an address or a certificate name";
-            return Err(Status::new(Code::FailedPrecondition, text));
+        if let Selector::User(user) = &client {
+            require_user(&self.handle, user).await?;
         }
 
         let until = Instant::now() + Duration::from_secs(seconds.into());
-        let limit = self.change_rules(|rules| rules.set_limit(client, rates, until, MAX_RULES));
-        let limit = limit.ok_or_else(|| too_many("limits"))?.to_message();
-        log_limit("client limit set", &limit, &self.operator(context));
+        let limit = self.change_rules(|rules| {
+            let others = rules.temporary_limits();
+            if others.filter(|(limit, _)| limit.client != client).count() >= MAX_RULES {
+                return Err(too_many("limits"));
+            }
+            Ok(rules.change_limit(&client, |terms| terms.temporary = Some((rates, until))))
+        })?;
+        log_limit("client limit set", &limit, &self.operator(&context));
         Ok(pb::SetLimitResponse {})
     }
 
@@ -97,7 +119,7 @@ impl Clients {
         let client = request.client.as_ref().map(|client| selector(Some(client)));
         let client = client.transpose()?;
         let lifted = self.controls.change(|rules| {
-            rules.lift_limits(|limit| client.iter().all(|client| *client == limit.client))
+            rules.lift_limits(|limited, _| client.iter().all(|client| client == limited))
         });
 
         for limit in &lifted {
@@ -169,16 +191,16 @@ async fn end_rules(controls: Arc<Controls>) {
 
         if now.saturating_duration_since(reminded_at) >= REMINDER_INTERVAL {
             reminded_at = now;
-            for limit in controls.rules().limits {
+            for (limit, _) in controls.rules().temporary_limits() {
                 log_limit("client limit in force", &limit.to_message(), "");
             }
         }
     }
 }
 
-/// Returns whether any rule is left.
+/// Returns whether any temporary rule is left.
 fn end_expired(rules: &mut Rules, now: Instant) -> bool {
-    for limit in rules.lift_limits(|limit| limit.has_expired(now)) {
+    for limit in rules.lift_limits(|_, until| until <= now) {
         log_limit("client limit expired", &limit, "");
     }
     for (client, _) in rules.logged.extract_if(.., |(_, until)| *until <= now) {
@@ -189,7 +211,8 @@ fn end_expired(rules: &mut Rules, now: Instant) -> bool {
         always!(Info, "log level restored");
     }
 
-    rules.has_timer = !rules.is_empty();
+    let has_limits = rules.temporary_limits().next().is_some();
+    rules.has_timer = has_limits || !rules.logged.is_empty() || rules.level.is_some();
     rules.has_timer
 }
 

@@ -1,13 +1,14 @@
 //! The gate of a streaming call. It stays with the call, because a limit also applies to the streams that are already open.
 
 use super::Clients;
-use super::gate::{is_exempt, is_from, names_a_user};
+use super::admission::{is_exempt, is_from, limits_on, names_a_user};
 use super::keys::key_range;
 use crate::protocols::grpc::{
     Admission, RequestContext, RequestStream, ResponseSink, ResponseThrottle, Status, Throttle,
 };
-use crate::runtime::client_load::{Limit, Selector, truncated};
+use crate::runtime::client_load::{Demand, Flow, Limit, Selector, truncated};
 use reeve_api::REQUEST_BYTES;
+use reeve_api::etcdserverpb::watch_methods;
 use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -90,9 +91,15 @@ impl StreamGate {
         if names_a_user(&rules) {
             self.identify();
         }
-        let limits = rules.limits.iter();
-        let limits = limits.filter(|limit| self.is_from(&limit.client));
-        limits.cloned().collect()
+        let user = self.user.get().map(Vec::as_slice);
+        limits_on(&rules, &self.context, user).cloned().collect()
+    }
+
+    fn flow(&self) -> Flow {
+        Flow {
+            connection: self.context.connection.load.id,
+            is_watch: self.context.path() == watch_methods::WATCH,
+        }
     }
 
     fn attribute_load(&self, weight: u64) {
@@ -103,14 +110,30 @@ impl StreamGate {
     }
 }
 
+impl Drop for StreamGate {
+    fn drop(&mut self) {
+        for limit in self.limits() {
+            limit.end_stream(self.flow());
+        }
+    }
+}
+
 impl Throttle for StreamGate {
     fn admit(&self, request_bytes: usize) -> Admission<'_> {
         let limits = self.limits();
         if limits.is_empty() {
             return Box::pin(std::future::ready(Ok(())));
         }
+
+        // The responses are charged one by one.
+        let demand = Demand {
+            flow: self.flow(),
+            request_bytes: request_bytes as u64,
+            held_bytes: request_bytes as u64,
+            last_response: Some(0),
+        };
         Box::pin(async move {
-            let passes = (self.clients).pass(&limits, &self.context, request_bytes, || true);
+            let passes = (self.clients).pass(&limits, &self.context, demand, || true);
             passes.await.map(drop)
         })
     }
@@ -125,11 +148,11 @@ impl Throttle for StreamGate {
     fn record_response(&self, bytes: usize) {
         self.attribute_load(bytes as u64);
         for limit in self.limits() {
-            limit.charge(bytes as u64);
+            limit.charge(self.flow(), bytes as u64);
         }
     }
 
     fn holds_responses(&self) -> bool {
-        self.limits().iter().any(|limit| limit.lacks_bytes())
+        self.limits().iter().any(|limit| limit.holds(self.flow()))
     }
 }

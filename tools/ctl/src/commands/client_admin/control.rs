@@ -137,6 +137,13 @@ pub(super) async fn limit(context: &Context, options: &LimitClient) -> Result<()
         members.call::<pb::SetLimitResponse>(clients_methods::SET_LIMIT, &request, Duration::ZERO);
     set.await?;
 
+    // The members refuse an unknown user, but cannot know which addresses and certificates exist.
+    if reach.connections == 0 && client.user.is_empty() {
+        print_stderr(&format!(
+            "Warning: the {client} is not connected: check its spelling."
+        ));
+    }
+
     let text = format!(
         "The {limit} for {} on {}. It has {} now.\nA member that restarts forgets the limit.",
         format_duration(options.duration.0),

@@ -59,7 +59,7 @@ fn renewals_logins_health_checks_and_the_operator_pass_a_full_queue() {
         .block_on(client.get(b"/registry/health"))
         .unwrap();
     site.runtime
-        .block_on(client.get(b"/app/health"))
+        .block_on(client.get(b"/app/wealth"))
         .unwrap_err();
     assert_eq!(site.http(0).request("GET", "/health", &[], "").status, 200);
 

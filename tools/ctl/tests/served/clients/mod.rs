@@ -1,6 +1,7 @@
 //! Tests of `client` and `log-level`, with real members and misbehaving clients.
 
 mod drill;
+mod fairness;
 mod limits;
 mod names;
 
