@@ -13,6 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};
+use reeve_api::settingspb::settings_methods;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -55,6 +56,7 @@ const WRITES: &[(&str, &str)] = &[
     ("clients/set-limit", clients::SET_LIMIT),
     ("clients/lift-limit", clients::LIFT_LIMIT),
     ("clients/set-log", clients::SET_LOG),
+    ("settings/change", settings_methods::CHANGE),
     ("auth/user/add", auth::USER_ADD),
     ("auth/user/delete", auth::USER_DELETE),
     ("auth/user/changepw", auth::USER_CHANGE_PASSWORD),

@@ -14,6 +14,9 @@ const MAX_QUOTA_BYTES: u64 = 1 << 40;
 /// The maximum size of the encoded settings. They are replicated as one Raft entry.
 pub const MAX_ENCODED_BYTES: usize = 1 << 20;
 
+/// The maximum number of permanent limits on clients. Each request is compared with all.
+const MAX_CLIENT_LIMITS: usize = 100;
+
 /// Why settings are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -22,6 +25,12 @@ pub enum InvalidSettings {
     Quota,
     #[error("a retention is either a time or a number of revisions")]
     Retention,
+    #[error("a cluster has at most {MAX_CLIENT_LIMITS} permanent limits on clients")]
+    TooManyLimits,
+    #[error("a permanent limit names either a user or a certificate, in at most 256 bytes")]
+    LimitedClient,
+    #[error("a permanent limit has a rate of requests or of bytes, and no other field")]
+    LimitRates,
     #[error("the settings would take {0} bytes, and the limit is 1 MiB")]
     TooLarge(usize),
 }
@@ -92,11 +101,38 @@ impl ClusterSettings {
         if retention.milliseconds != 0 && retention.revisions != 0 {
             return Err(InvalidSettings::Retention);
         }
+        if self.client_limits.len() > MAX_CLIENT_LIMITS {
+            return Err(InvalidSettings::TooManyLimits);
+        }
+        self.client_limits.iter().try_for_each(check_limit)?;
 
         match self.encoded_len() {
             ..=MAX_ENCODED_BYTES => Ok(()),
             bytes => Err(InvalidSettings::TooLarge(bytes)),
         }
+    }
+}
+
+/// An address is refused, because it passes to another client sooner or later.
+fn check_limit(limit: &Limit) -> Result<(), InvalidSettings> {
+    let client = limit.client.clone().unwrap_or_default();
+    let lengths = [client.address, client.user, client.common_name].map(|name| name.len());
+    if !matches!(lengths, [0, 1..=256, 0] | [0, 0, 1..=256]) {
+        return Err(InvalidSettings::LimitedClient);
+    }
+
+    let has_rate = limit.requests.or(limit.bytes).is_some();
+    if !has_rate || [limit.seconds.into(), limit.id, limit.waiting, limit.refused] != [0; 4] {
+        return Err(InvalidSettings::LimitRates);
+    }
+    Ok(())
+}
+
+impl Limit {
+    /// Whether a limit that a member reports is a setting of the cluster.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        self.seconds == 0
     }
 }
 
@@ -144,6 +180,46 @@ mod tests {
 
         let reset = settings(Some(0), &[("b/", 0), ("x/", 0)]);
         assert_eq!(old().change(&reset, &none), settings(None, &[("c/", 2)]));
+    }
+
+    #[test]
+    fn a_permanent_limit_has_a_lasting_name_and_a_rate() {
+        use crate::clientspb::{Rate, Selector};
+        let check = |count, address: &str, user: &str, requests| {
+            let (address, user) = (address.to_owned(), user.to_owned());
+            let client = Some(Selector {
+                address,
+                user,
+                ..Selector::default()
+            });
+            let client_limits = vec![
+                Limit {
+                    client,
+                    requests,
+                    ..Limit::default()
+                };
+                count
+            ];
+            ClusterSettings {
+                client_limits,
+                ..ClusterSettings::default()
+            }
+            .check()
+        };
+
+        let (rate, name) = (Some(Rate::default()), "a".repeat(256));
+        assert_eq!(check(100, "", &name, rate), Ok(()));
+        assert_eq!(
+            check(101, "", "a", rate),
+            Err(InvalidSettings::TooManyLimits)
+        );
+        assert_eq!(check(1, "", "a", None), Err(InvalidSettings::LimitRates));
+        for (address, user) in [("10.0.0.1", ""), ("", ""), ("", &*format!("{name}a"))] {
+            assert_eq!(
+                check(1, address, user, rate),
+                Err(InvalidSettings::LimitedClient)
+            );
+        }
     }
 
     #[test]

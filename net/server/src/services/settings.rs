@@ -68,6 +68,12 @@ async fn change(
         request.reset.unwrap_or_default(),
         request.set.unwrap_or_default(),
     );
+    for client in set.client_limits.iter().flat_map(|limit| &limit.client) {
+        if !client.user.is_empty() {
+            super::clients::require_user(&handle, &client.user).await?;
+        }
+    }
+
     let deadline = Instant::now() + handle.settings.timeout;
     loop {
         handle.linearizable().await?;

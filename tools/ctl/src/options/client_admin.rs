@@ -37,9 +37,12 @@ pub(crate) enum ClientCommand {
     Unlimit {
         #[command(flatten)]
         client: ClientName,
-        /// Lift all limits
+        /// Lift the limits of all clients
         #[arg(long)]
         all: bool,
+        /// Also lift permanent limits
+        #[arg(long)]
+        permanent: bool,
     },
     /// Lists the limits in force
     Limits,
@@ -123,6 +126,9 @@ pub(crate) struct LimitClient {
     /// Duration of the limit, at most 168h
     #[arg(long = "for", default_value = "1h")]
     pub(crate) duration: GoDuration,
+    /// Make the limit a setting of the cluster, which lasts until it is lifted
+    #[arg(long, conflicts_with_all = ["duration", "address"])]
+    pub(crate) permanent: bool,
 }
 
 #[derive(Debug, Args)]

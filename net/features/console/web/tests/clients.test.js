@@ -83,6 +83,29 @@ test('a client of another member is found by its key, limited and closed, and it
   await reloaded.sees('cannot reach a quorum');
 });
 
+test('a limit is made permanent, replaced for a time, and lifted', async (t) => {
+  const [member] = await startCluster({ flags: ['--console=write'] });
+  const ui = await open(t, `${member.console}#/clients?common_name=batch`);
+  const rows = '[aria-label="Limits in force"] tr';
+  await ui.click('Limit');
+  await ui.field('Kind of limit').selectOption('permanent');
+  await ui.submit('Set limit', { 'Requests per second': '7' });
+  await ui.sees(/batch.*7.*Permanent/, rows);
+  assert.match(member.ctl('client', 'limits'), /permanent/);
+
+  await ui.click('Limit');
+  await ui.field('Kind of limit').selectOption('temporary');
+  await ui.submit('Replace limit', { 'Requests per second': '0' });
+  await ui.sees(/batch.*0\/s/, rows);
+  member.ctl('client', 'unlimit', '--all');
+  await until(async () => (await ui.button('Lift limit').count()) === 1);
+
+  await ui.click('Lift limit');
+  await ui.sees('Lift this permanent limit?', 'dialog');
+  await ui.submit('Lift limit');
+  assert.match(member.ctl('client', 'limits'), /No limits/);
+});
+
 test('a limit on the console itself needs a confirmation, is named as the cause, and can be lifted', async (t) => {
   const [member] = await startCluster({ flags: ['--console=write'] });
   const ui = await open(t, `${member.console}#/clients?address=127.0.0.2`);

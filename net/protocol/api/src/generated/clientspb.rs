@@ -252,7 +252,7 @@ pub struct Limit {
     pub requests: ::core::option::Option<Rate>,
     #[prost(message, optional, tag = "3")]
     pub bytes: ::core::option::Option<Rate>,
-    /// The remaining time, at most 604,800. In a request, 0 means 3,600.
+    /// The remaining time, at most 604,800. It is 0 for a permanent limit. In SetLimit, 0 means 3,600.
     #[prost(uint32, tag = "4")]
     pub seconds: u32,
     /// The label `id` of its metrics. The member sets this field and the following ones.

@@ -55,6 +55,7 @@ fn apply(settings: Arc<Settings>, node: &mut Node<TimedDisk>, published: &Publis
     node.set_auto_compaction(effective.retention.and_then(auto_compaction));
     node.set_quota(effective.quota.unwrap_or_default().bytes);
     node.set_compact_by_space(effective.compact_by_space.unwrap_or_default().is_on);
+    (published.clients).change(|rules| rules.set_permanent_limits(&effective.client_limits));
     published.set_settings(settings);
 }
 

@@ -1,5 +1,6 @@
 //! What the reactors of a member share: the operator's rules, and a mailbox for each reactor's inquiries about its connections.
 
+use super::bucket::Rates;
 use super::limit::{Limit, Terms};
 use super::selector::Selector;
 use super::usage::Usage;
@@ -20,7 +21,7 @@ const INQUIRIES: Capacity = Capacity {
     client: 1024,
 };
 
-/// The operator's temporary rules. Each ends at its `Instant`.
+/// The operator's rules. A temporary one ends at its `Instant`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) limits: Vec<Arc<Limit>>,
@@ -58,6 +59,24 @@ impl Rules {
             self.limits.remove(index);
         }
         limit.to_message()
+    }
+
+    /// Replaces all permanent limits by those of the cluster's settings.
+    pub(crate) fn set_permanent_limits(&mut self, limits: &[pb::Limit]) {
+        let parse = |limit: &pb::Limit| {
+            let client = Selector::parse(limit.client.as_ref()?).ok()?;
+            Some((client, Rates::from(limit)))
+        };
+        let wanted = Vec::from_iter(limits.iter().filter_map(parse));
+
+        for limit in self.limits.clone() {
+            if wanted.iter().all(|(client, _)| *client != limit.client) {
+                self.change_limit(&limit.client, |terms| terms.permanent = None);
+            }
+        }
+        for (client, rates) in wanted {
+            self.change_limit(&client, |terms| terms.permanent = Some(rates));
+        }
     }
 
     /// The limits with temporary terms, and when those end.

@@ -29,6 +29,15 @@ impl Terms {
     }
 }
 
+impl From<&pb::Limit> for Rates {
+    fn from(limit: &pb::Limit) -> Self {
+        Rates {
+            requests: limit.requests.map(|rate| rate.per_second),
+            bytes: limit.bytes.map(|rate| rate.per_second),
+        }
+    }
+}
+
 pub(crate) struct Limit {
     pub(crate) id: u64,
     pub(crate) client: Selector,
@@ -175,21 +184,38 @@ impl Limit {
         self.lock().refused += 1;
     }
 
+    fn describe(&self, rates: Rates) -> pb::Limit {
+        let rate = |rate: Option<u64>| rate.map(|per_second| pb::Rate { per_second });
+        pb::Limit {
+            client: Some(self.client.to_message()),
+            requests: rate(rates.requests),
+            bytes: rate(rates.bytes),
+            id: self.id,
+            ..pb::Limit::default()
+        }
+    }
+
     /// The limit that is in force.
     pub(crate) fn to_message(&self) -> pb::Limit {
         let state = self.lock();
-        let rate = |rate: Option<u64>| rate.map(|per_second| pb::Rate { per_second });
-        let remaining = |(_, until): (_, Instant)| until.saturating_duration_since(Instant::now());
-        let remaining = state.terms.temporary.map(remaining).unwrap_or_default();
+        // 0 would mean that the limit is permanent.
+        let seconds = state.terms.temporary.map(|(_, until)| {
+            let remaining = until.saturating_duration_since(Instant::now());
+            (remaining.as_secs_f64().ceil() as u32).max(1)
+        });
         pb::Limit {
-            client: Some(self.client.to_message()),
-            requests: rate(state.shares.rates().requests),
-            bytes: rate(state.shares.rates().bytes),
-            seconds: remaining.as_secs_f64().ceil() as u32,
-            id: self.id,
+            seconds: seconds.unwrap_or(0),
             waiting: state.shares.waiting() as u64,
             refused: state.refused,
+            ..self.describe(state.shares.rates())
         }
+    }
+
+    /// The limit that is in force, and then the permanent one that it replaces, if any.
+    pub(crate) fn to_messages(&self) -> impl Iterator<Item = pb::Limit> {
+        let terms = self.terms();
+        let replaced = terms.permanent.filter(|_| terms.temporary.is_some());
+        std::iter::once(self.to_message()).chain(replaced.map(|rates| self.describe(rates)))
     }
 }
 

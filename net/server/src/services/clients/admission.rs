@@ -15,6 +15,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::health::health_methods;
 use reeve_api::journalpb::journal_methods;
+use reeve_api::settingspb::settings_methods;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -51,6 +52,7 @@ pub(super) fn is_exempt(path: &str, request: &[u8]) -> bool {
         cluster_methods::MEMBER_LIST | auth::AUTH_STATUS | auth::USER_GET | auth::ROLE_GET => true,
         // An empty request asks only for the cluster's identity, as `doctor` does.
         journal_methods::REVISION_TIMES => request.is_empty(),
+        settings_methods::GET | settings_methods::CHANGE => true,
         _ => clients_methods::Method::from_path(path).is_some(),
     }
 }

@@ -13,7 +13,7 @@ mod stream_gate;
 pub(super) use gate::admit_requests;
 pub(super) use relay::Relay;
 pub(crate) use relay::RelayTarget;
-pub(super) use rules::expose_limits;
+pub(super) use rules::{expose_limits, require_user};
 
 use super::watch::Hub;
 use crate::protocols::grpc::{Code, Router, Status};

@@ -7,7 +7,7 @@ use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::client_load::{Controls, Rates, Rules, Selector};
 use crate::runtime::reactor;
 use reeve_api::clientspb as pb;
-use reeve_doctor::limits::{BYTES_METRIC, COUNT_METRIC, REQUESTS_METRIC};
+use reeve_doctor::limits::{BYTES_METRIC, COUNT_METRIC, PERMANENT_METRIC, REQUESTS_METRIC};
 use reeve_engine::auth::load_user;
 use reeve_platform::always;
 use reeve_platform::log::{Level, override_level};
@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 const DEFAULT_LIMIT_SECONDS: u32 = 3600;
 const MAX_SECONDS: u32 = 7 * 24 * 3600;
 
-/// The maximum number of limits, and of logged clients. While there is any, each request is compared with all.
+/// The maximum number of temporary limits, and of logged clients. While there is any, each request is compared with all.
 const MAX_RULES: usize = 100;
 
 /// How often the rules are checked for their end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often the log repeats the limits in force.
+/// How often the log repeats the temporary limits.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 fn too_many(what: &str) -> Status {
@@ -46,7 +46,10 @@ fn log_limit(message: &str, limit: &pb::Limit, by: &str) {
 }
 
 /// Refuses a limit on a user that no request can have, such as a mistyped one. It needs no quorum.
-async fn require_user(handle: &SequencerHandle, user: &str) -> Result<(), Status> {
+pub(in crate::services) async fn require_user(
+    handle: &SequencerHandle,
+    user: &str,
+) -> Result<(), Status> {
     if !handle.published.auth().enabled {
         let text = "requests have no user while authentication is disabled: limit an address or a certificate name";
         return Err(Status::new(Code::FailedPrecondition, text));
@@ -88,10 +91,7 @@ impl Clients {
         let limit = request.limit.unwrap_or_default();
         let client = selector(limit.client.as_ref())?;
         let seconds = bounded("seconds", limit.seconds, DEFAULT_LIMIT_SECONDS, MAX_SECONDS)?;
-        let rates = Rates {
-            requests: limit.requests.map(|rate| rate.per_second),
-            bytes: limit.bytes.map(|rate| rate.per_second),
-        };
+        let rates = Rates::from(&limit);
         if rates.requests.is_none() && rates.bytes.is_none() {
             return Err(invalid("a limit needs a rate of requests or of bytes"));
         }
@@ -133,7 +133,7 @@ impl Clients {
         let rules = self.rules();
         pb::LimitsResponse {
             member_id: self.handle.identity.member,
-            limits: Vec::from_iter(rules.limits.iter().map(|limit| limit.to_message())),
+            limits: Vec::from_iter(rules.limits.iter().flat_map(|limit| limit.to_messages())),
         }
     }
 
@@ -218,13 +218,17 @@ fn end_expired(rules: &mut Rules, now: Instant) -> bool {
 
 /// Adds the limits in force to the metrics. These need no login, so they do not name the clients.
 pub(in crate::services) fn expose_limits(controls: &Controls, to: &mut Exposition) {
-    let limits = controls.rules().limits;
+    let rules = controls.rules();
+    let limits = &rules.limits;
     let help = "Limits on clients that are in force on this member.";
     to.single(Kind::Gauge, COUNT_METRIC, help, limits.len() as f64);
+    let permanent = limits.len() - rules.temporary_limits().count();
+    let help = "The limits in force that are settings of the cluster.";
+    to.single(Kind::Gauge, PERMANENT_METRIC, help, permanent as f64);
 
     let mut family = |name: &str, help: &str, rate: fn(pb::Limit) -> Option<pb::Rate>| {
         to.family(Kind::Gauge, name, help);
-        for limit in &limits {
+        for limit in limits {
             if let Some(rate) = rate(limit.to_message()) {
                 let id = limit.id.to_string();
                 let labels = [("id", &*id), ("kind", limit.client.kind())];

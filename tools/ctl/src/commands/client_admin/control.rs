@@ -1,10 +1,10 @@
-//! The commands that act on clients or on the log.
+//! The commands that close clients or change the log.
 
 use super::members::Members;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_text::readable;
-use crate::options::{LimitClient, LogLevel};
+use crate::options::LogLevel;
 use crate::output::print_stderr;
 use reeve_api::clientspb::{self as pb, clients_methods};
 use reeve_cli::counted;
@@ -21,14 +21,14 @@ const NAMED_USERS: usize = 10;
 
 /// The connections of a client on all members.
 #[derive(Default)]
-struct Reach {
-    connections: u64,
+pub(super) struct Reach {
+    pub(super) connections: u64,
     users: BTreeSet<String>,
 }
 
 impl Reach {
     /// Closes the client's connections, or only counts them.
-    async fn of(
+    pub(super) async fn of(
         members: &mut Members,
         client: &pb::Selector,
         dry_run: bool,
@@ -46,7 +46,7 @@ impl Reach {
         Ok(reach)
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let connections = counted(self.connections, "connection");
         if self.users.is_empty() {
             return connections;
@@ -59,13 +59,13 @@ impl Reach {
         format!("{connections} of {users} ({})", names.join(", "))
     }
 
-    fn json(&self) -> Value {
+    pub(super) fn json(&self) -> Value {
         json!({ "connections": self.connections, "users": self.users })
     }
 }
 
 /// The value of `--for`, rounded up.
-fn seconds(duration: Duration) -> Result<u32, Failure> {
+pub(super) fn seconds(duration: Duration) -> Result<u32, Failure> {
     if duration > MAX_DURATION {
         return Err(Failure::arguments("--for must be at most 168h"));
     }
@@ -110,68 +110,6 @@ pub(super) async fn close(
         reach.text()
     );
     members.report_change(&text, reach.json())
-}
-
-pub(super) async fn limit(context: &Context, options: &LimitClient) -> Result<(), Failure> {
-    let (client, rate) = (options.client.selector(), |per_second| pb::Rate {
-        per_second,
-    });
-    let limit = pb::Limit {
-        client: Some(client.clone()),
-        requests: options.requests.map(rate),
-        bytes: options.bytes.map(|bytes| rate(bytes.0)),
-        seconds: seconds(options.duration.0)?,
-        ..pb::Limit::default()
-    };
-    if limit.seconds == 0 {
-        let text = "--for must be at least 1s: `reevectl client unlimit` lifts a limit";
-        return Err(Failure::arguments(text));
-    }
-
-    let mut members = Members::connect(context).await?;
-    let reach = Reach::of(&mut members, &client, true).await?;
-    let request = pb::SetLimitRequest {
-        limit: Some(limit.clone()),
-    };
-    let set =
-        members.call::<pb::SetLimitResponse>(clients_methods::SET_LIMIT, &request, Duration::ZERO);
-    set.await?;
-
-    // The members refuse an unknown user, but cannot know which addresses and certificates exist.
-    if reach.connections == 0 && client.user.is_empty() {
-        print_stderr(&format!(
-            "Warning: the {client} is not connected: check its spelling."
-        ));
-    }
-
-    let text = format!(
-        "The {limit} for {} on {}. It has {} now.\nA member that restarts forgets the limit.",
-        format_duration(options.duration.0),
-        members.names(),
-        reach.text(),
-    );
-    members.report_change(&text, reach.json())
-}
-
-pub(super) async fn unlimit(
-    context: &Context,
-    client: Option<pb::Selector>,
-) -> Result<(), Failure> {
-    let mut members = Members::connect(context).await?;
-    let request = pb::LiftLimitRequest { client };
-    let responses = members.call::<pb::LiftLimitResponse>(
-        clients_methods::LIFT_LIMIT,
-        &request,
-        Duration::ZERO,
-    );
-
-    let responses = responses.await?;
-    let lifted = responses.iter().map(|(_, response)| response.lifted).max();
-    let text = match lifted.unwrap_or(0) {
-        0 => "No such limit is in force. `reevectl client limits` lists them.".to_owned(),
-        count => format!("Lifted {} on {}.", counted(count, "limit"), members.names()),
-    };
-    members.report_change(&text, json!({ "lifted": lifted }))
 }
 
 pub(super) async fn log_client(

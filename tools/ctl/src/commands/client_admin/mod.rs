@@ -1,6 +1,7 @@
 //! `client` and `log-level`: show and control the clients of all members.
 
 mod control;
+mod limit;
 mod list;
 mod members;
 mod print;
@@ -24,10 +25,12 @@ pub(super) async fn run(context: &Context, command: ClientCommand) -> Result<(),
             dry_run,
             yes,
         } => control::close(context, client.selector(), dry_run, yes).await,
-        ClientCommand::Limit(options) => control::limit(context, &options).await,
-        ClientCommand::Unlimit { client, all } => {
-            control::unlimit(context, (!all).then(|| client.selector())).await
-        }
+        ClientCommand::Limit(options) => limit::set(context, &options).await,
+        ClientCommand::Unlimit {
+            client,
+            all,
+            permanent,
+        } => limit::lift(context, (!all).then(|| client.selector()), permanent).await,
         ClientCommand::Limits => list::limits(context).await,
         ClientCommand::Log { client, duration } => {
             control::log_client(context, client.selector(), duration.duration.0).await

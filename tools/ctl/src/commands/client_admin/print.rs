@@ -271,7 +271,11 @@ pub(super) fn limits_table(limits: &[(String, pb::Limit)]) -> String {
             limit
                 .bytes
                 .map_or(cell(""), |rate| human_bytes(rate.per_second)),
-            format_duration(Duration::from_secs(limit.seconds.into())),
+            if limit.is_permanent() {
+                "permanent".to_owned()
+            } else {
+                format_duration(Duration::from_secs(limit.seconds.into()))
+            },
             limit.waiting.to_string(),
             limit.refused.to_string(),
             limit.id.to_string(),
@@ -290,7 +294,8 @@ pub(super) fn limit_json(member: &str, limit: &pb::Limit) -> Value {
         "common_name": client.common_name,
         "requests_per_second": limit.requests.map(|rate| rate.per_second),
         "bytes_per_second": limit.bytes.map(|rate| rate.per_second),
-        "remaining_seconds": limit.seconds,
+        "permanent": limit.is_permanent(),
+        "remaining_seconds": (!limit.is_permanent()).then_some(limit.seconds),
         "waiting": limit.waiting,
         "refused": limit.refused,
     })

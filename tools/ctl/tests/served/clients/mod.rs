@@ -4,6 +4,7 @@ mod drill;
 mod fairness;
 mod limits;
 mod names;
+mod permanent;
 
 use crate::servers::{Server, TIMEOUT};
 use bytes::Bytes;

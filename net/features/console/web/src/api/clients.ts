@@ -50,6 +50,7 @@ export interface Limit {
   client: Selector;
   requests?: Rate;
   bytes?: Rate;
+  /** A permanent limit has none. */
   seconds?: number;
   waiting?: string;
   refused?: string;
@@ -88,6 +89,10 @@ export async function countConnections(client: Selector) {
 }
 
 export const listLimits = (signal?: AbortSignal) => callMembers<{ limits?: Limit[] }>('limits', {}, signal);
+
+/** Permanent limits are settings of the cluster, so they reach every member. */
+export const changePermanentLimit = (change: 'set' | 'reset', limit: Limit, signal: AbortSignal) =>
+  call('v3/settings/change', { [change]: { client_limits: [limit] } }, signal);
 
 export async function findLimit({ address, user, common_name }: Selector) {
   const limits = (await listLimits()).flatMap(({ response }) => response?.limits ?? []);

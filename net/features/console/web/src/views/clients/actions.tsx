@@ -1,6 +1,14 @@
 // The dialogs that close, limit and log clients.
 import { useState } from 'preact/hooks';
-import { type Rate, type Selector, callMembers, countConnections, findLimit, includesConsole } from '../../api/clients';
+import {
+  type Rate,
+  type Selector,
+  callMembers,
+  changePermanentLimit,
+  countConnections,
+  findLimit,
+  includesConsole,
+} from '../../api/clients';
 import { t } from '../../i18n';
 import { formatCount } from '../../i18n/format';
 import { Dialog, Field, Select, toast } from '../../ui/dialog';
@@ -70,10 +78,20 @@ export function LimitClient({ client }: { client: Selector }) {
   const [requests = rateText(current?.requests), setRequests] = useState<string>();
   const [bytes = rateText(current?.bytes), setBytes] = useState<string>();
   const [minutes = `${Math.ceil((current?.seconds ?? 3600) / 60)}`, setMinutes] = useState<string>();
+  const [term = current && !current.seconds ? 'permanent' : 'temporary', setTerm] = useState<string>();
+  const terms: [string, string][] = [
+    ['temporary', t('Temporary')],
+    ['permanent', t('Permanent')],
+  ];
 
-  const rate = (text: string) => (text ? { per_second: Number(text) } : undefined);
-  const limit = { client, requests: rate(requests), bytes: rate(bytes), seconds: Number(minutes) * 60 };
-  const set = (signal: AbortSignal) => change('set-limit', { limit }, signal);
+  const rate = (text: string) => (text ? { per_second: `${Number(text)}` } : undefined);
+  const limit = { client, requests: rate(requests), bytes: rate(bytes) };
+  const set = async (signal: AbortSignal) => {
+    if (term === 'temporary') return change('set-limit', { limit: { ...limit, seconds: Number(minutes) * 60 } }, signal);
+    await changePermanentLimit('set', limit, signal);
+    // A temporary limit would keep the new one from taking effect.
+    await callMembers('lift-limit', { client }, signal);
+  };
   const bounds = { type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER };
   return (
     <Dialog
@@ -94,21 +112,27 @@ export function LimitClient({ client }: { client: Selector }) {
           <>
             <Field label={t('Requests per second')} {...bounds} value={requests} onValue={setRequests} />
             <Field label={t('Bytes per second')} {...bounds} value={bytes} onValue={setBytes} />
-            <Minutes min={1} value={minutes} onValue={setMinutes} />
+            {!client.address && <Select label={t('Kind of limit')} value={term} onValue={setTerm} options={terms} />}
+            {term === 'temporary' && <Minutes min={1} value={minutes} onValue={setMinutes} />}
           </>
         )}
       </Await>
-      <p>{t('The rates apply to each member. A member that restarts forgets the limit.')}</p>
+      <p>
+        {t('The rates apply to each member. A temporary limit replaces a permanent one until it ends, or the member restarts.')}
+      </p>
     </Dialog>
   );
 }
 
-export function LiftLimit({ client }: { client: Selector }) {
+export function LiftLimit({ client, isPermanent }: { client: Selector; isPermanent: boolean }) {
+  const lift = async (signal: AbortSignal) => {
+    await (isPermanent ? changePermanentLimit('reset', { client }, signal) : change('lift-limit', { client }, signal));
+  };
   return (
     <Dialog
-      title={t('Lift this limit?')}
+      title={isPermanent ? t('Lift this permanent limit?') : t('Lift this limit?')}
       action={t('Lift limit')}
-      onSubmit={(signal) => change('lift-limit', { client }, signal)}
+      onSubmit={lift}
     >
       <div class="subject">
         <ClientName client={client} />

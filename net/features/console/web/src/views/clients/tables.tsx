@@ -159,10 +159,17 @@ export function Limits({ replies }: { replies: Reply<{ limits?: Limit[] }>[] }) 
             </td>
             <td class="number">{requests ? formatRate(Number(requests.per_second ?? 0)) : '–'}</td>
             <td class="number">{bytes ? formatBytes(Number(bytes.per_second ?? 0)) : '–'}</td>
-            <td class="number">{formatDuration(seconds)}</td>
+            <td class="number">{seconds ? formatDuration(seconds) : t('Permanent')}</td>
             <td class="number">{count(waiting)}</td>
             <td class="number">{count(refused)}</td>
-            <td>{mayManage() && <Button label={t('Lift limit')} onClick={() => openDialog(<LiftLimit client={client} />)} />}</td>
+            <td>
+              {mayManage() && (
+                <Button
+                  label={t('Lift limit')}
+                  onClick={() => openDialog(<LiftLimit client={client} isPermanent={!seconds} />)}
+                />
+              )}
+            </td>
           </tr>
         ))}
       </Table>
