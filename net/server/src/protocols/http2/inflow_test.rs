@@ -133,3 +133,16 @@ fn an_unused_reservation_expires_while_memory_is_short() {
     assert_eq!(failures_after_a_while(&mut client, 0), 0);
     assert_eq!(failures_after_a_while(&mut client, MEMORY), 1);
 }
+
+#[test]
+fn a_connection_is_held_back_until_its_requests_have_stopped_waiting() {
+    let mut host = Host::new();
+    host.calls.hold_back();
+    for (waiting, checks, is_throttled) in [(1, 30, true), (0, 9, true), (0, 1, false)] {
+        host.calls.info.load.limited_calls.set(waiting);
+        for _ in 0..checks {
+            host.calls.tick(host.now, true);
+        }
+        assert_eq!(host.calls.is_throttled(), is_throttled);
+    }
+}

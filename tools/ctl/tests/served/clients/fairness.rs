@@ -65,7 +65,7 @@ fn a_flooder_gets_at_most_twice_its_limit_onto_the_wire() {
             .ok_or((received, written))
     });
 
-    // It gets its whole window back without the limit.
+    // The requests that are held back arrive once the limit is lifted.
     site.ctl("client unlimit --all");
     let before = successes.load(Relaxed);
     wait_until!(TIMEOUT, successes.load(Relaxed) > before + 100, "stuck");
