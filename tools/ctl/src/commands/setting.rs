@@ -6,9 +6,9 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::options::SettingCommand;
 use crate::output::{print_stderr, table};
-use reeve_api::etcdserverpb::{StatusRequest, StatusResponse, maintenance_methods};
 use reeve_api::settingspb::{
-    ChangeRequest, ChangeResponse, ClusterSettings, GetRequest, GetResponse, settings_methods,
+    ChangeRequest, ChangeResponse, ClusterSettings, Consequences, GetRequest, GetResponse,
+    settings_methods,
 };
 use reeve_client::human_bytes;
 use reeve_client::settings::Setting;
@@ -81,7 +81,8 @@ async fn list(members: &mut Members, settings: &[Setting]) -> Result<(), Failure
             groups.entry(group).or_default().push(name);
         }
 
-        for ((value, source, overridden), names) in groups {
+        for ((value, source, overridden), mut names) in groups {
+            names.sort_unstable();
             objects.push(json!({
                 "name": setting.name(), "value": value, "source": source, "overridden_flag": overridden, "members": names,
             }));
@@ -103,38 +104,37 @@ async fn list(members: &mut Members, settings: &[Setting]) -> Result<(), Failure
     Ok(())
 }
 
-/// What the change would do at once that its user may not expect, one sentence for each member.
+/// What the change would do at once that its user may not expect.
 async fn consequences(
     members: &mut Members,
     reset: &ClusterSettings,
     set: &ClusterSettings,
 ) -> Result<Vec<String>, Failure> {
-    let statuses = members.call(
-        maintenance_methods::STATUS,
-        &StatusRequest {},
-        Duration::ZERO,
-    );
-    let statuses: Vec<(String, StatusResponse)> = statuses.await?;
+    let (reset, set) = (Some(reset.clone()), Some(set.clone()));
+    let request = GetRequest {
+        serializable: false,
+        preview: Some(ChangeRequest { reset, set }),
+    };
+    let responses = members.call::<GetResponse>(settings_methods::GET, &request, Duration::ZERO);
 
-    let mut lines = Vec::new();
-    for ((name, member), (_, status)) in fetch(members).await?.into_iter().zip(statuses) {
-        let cluster = member.cluster.unwrap_or_default().change(reset, set);
-        let own = ClusterSettings::defaults().overridden_by(&member.flags.unwrap_or_default());
-        let (old, new) = (
-            member.effective.unwrap_or_default(),
-            own.overridden_by(&cluster),
-        );
-
-        let used = status.db_size_in_use.cast_unsigned();
-        let is_full = |settings: &ClusterSettings| {
-            (1..=used).contains(&settings.quota.unwrap_or_default().bytes)
-        };
-        if is_full(&new) && !is_full(&old) {
+    let (mut lines, mut furthest) = (Vec::new(), Consequences::default());
+    for (name, response) in responses.await? {
+        let preview = response.preview.unwrap_or_default();
+        if preview.stops_writes {
+            let used = human_bytes(preview.used_bytes);
             lines.push(format!(
-                "{name} uses {}, so writes would stop at once.",
-                human_bytes(used)
+                "{name} uses {used}, so its writes would stop at once."
             ));
         }
+        furthest = std::cmp::max_by_key(furthest, preview, |preview| preview.compacts_to);
+    }
+
+    if furthest.compacts_to != 0 {
+        lines.push(format!(
+            "This discards about {} of history at once, up to about revision {}. Undo, watchers and a continuous backup can no longer reach it.",
+            human_bytes(furthest.discarded_bytes),
+            furthest.compacts_to
+        ));
     }
     Ok(lines)
 }

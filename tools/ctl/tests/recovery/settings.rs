@@ -14,6 +14,7 @@ use serde_json::Value;
 use std::process::Command;
 
 const QUOTA: &str = "quota-backend-bytes";
+const BY_SPACE: &str = "compact-by-space";
 const RETENTION: &str = "auto-compaction-retention";
 
 fn setting(server: &Server, words: &[&str]) -> Command {
@@ -123,6 +124,40 @@ fn a_retention_compacts_once_it_is_set_and_only_root_may_set_it() {
         let output = reevectl([&server], &read).output().unwrap();
         String::from_utf8_lossy(&output.stderr).contains("has been compacted")
     });
+}
+
+#[test]
+fn a_setting_asks_only_if_it_would_discard_history_at_once() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().argument("--quota-backend-bytes=1MiB").start();
+    let store = Store::new(&server);
+    try_put(&store, 0).unwrap();
+    for words in [&["set", BY_SPACE, "true"][..], &["reset", BY_SPACE]] {
+        succeeds(setting(&server, words));
+    }
+
+    assert!((0..5000).any(|_| try_put(&store, 0).is_err()));
+    for harmless in ["24h", "1000000revisions", "off"] {
+        succeeds(setting(&server, &["set", RETENTION, harmless]));
+    }
+    // The time of a revision can be a second late.
+    std::thread::sleep(std::time::Duration::from_millis(2500));
+    for [name, value] in [
+        [RETENTION, "1s"],
+        [RETENTION, "10revisions"],
+        [BY_SPACE, "true"],
+    ] {
+        assert_contains(
+            &fails(setting(&server, &["set", name, value])),
+            &["This discards about", "--yes"],
+        );
+    }
+    assert!(try_put(&store, 0).is_err());
+
+    succeeds(setting(&server, &["set", BY_SPACE, "true", "--yes"]));
+    wait_until("the store recovers", || try_put(&store, 0).is_ok());
 }
 
 #[test]

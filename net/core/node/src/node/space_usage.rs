@@ -53,7 +53,7 @@ pub struct SpaceUsage {
     pub revision: i64,
     /// Whether this member compacts by space, which needs a quota.
     pub compacts_by_space: bool,
-    sizes: HistorySizes,
+    pub(super) sizes: HistorySizes,
 }
 
 impl SpaceUsage {

@@ -993,6 +993,7 @@ pub static SETTINGSPB_PREFIXQUOTA: Message = Message { name: "settingspb.PrefixQ
 /// `settingspb.GetRequest`
 pub static SETTINGSPB_GETREQUEST: Message = Message { name: "settingspb.GetRequest", fields: &[
     Field { number: 1, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_list: false, oneof: None },
+    Field { number: 2, name: "preview", json_name: "preview", kind: Kind::Message(&SETTINGSPB_CHANGEREQUEST), is_list: false, oneof: None },
 ] };
 /// `settingspb.GetResponse`
 pub static SETTINGSPB_GETRESPONSE: Message = Message { name: "settingspb.GetResponse", fields: &[
@@ -1000,6 +1001,14 @@ pub static SETTINGSPB_GETRESPONSE: Message = Message { name: "settingspb.GetResp
     Field { number: 2, name: "cluster", json_name: "cluster", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
     Field { number: 3, name: "flags", json_name: "flags", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
     Field { number: 4, name: "effective", json_name: "effective", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
+    Field { number: 5, name: "preview", json_name: "preview", kind: Kind::Message(&SETTINGSPB_CONSEQUENCES), is_list: false, oneof: None },
+] };
+/// `settingspb.Consequences`
+pub static SETTINGSPB_CONSEQUENCES: Message = Message { name: "settingspb.Consequences", fields: &[
+    Field { number: 1, name: "stops_writes", json_name: "stopsWrites", kind: Kind::Bool, is_list: false, oneof: None },
+    Field { number: 2, name: "compacts_to", json_name: "compactsTo", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 3, name: "discarded_bytes", json_name: "discardedBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 4, name: "used_bytes", json_name: "usedBytes", kind: Kind::Uint64, is_list: false, oneof: None },
 ] };
 /// `settingspb.ChangeRequest`
 pub static SETTINGSPB_CHANGEREQUEST: Message = Message { name: "settingspb.ChangeRequest", fields: &[

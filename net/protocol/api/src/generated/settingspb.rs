@@ -44,11 +44,14 @@ pub struct PrefixQuota {
     #[prost(uint64, tag = "3")]
     pub keys: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetRequest {
     /// Respond from this member's state, which needs no quorum and may be stale.
     #[prost(bool, tag = "1")]
     pub serializable: bool,
+    /// Also report what this change would do on this member. Nothing is changed.
+    #[prost(message, optional, tag = "2")]
+    pub preview: ::core::option::Option<ChangeRequest>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
@@ -62,6 +65,24 @@ pub struct GetResponse {
     /// The values in force on this member: the cluster's, otherwise its flags, otherwise the defaults.
     #[prost(message, optional, tag = "4")]
     pub effective: ::core::option::Option<ClusterSettings>,
+    #[prost(message, optional, tag = "5")]
+    pub preview: ::core::option::Option<Consequences>,
+}
+/// What a change would do at once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Consequences {
+    /// Writes that succeed now would fail, because the store would exceed its quota.
+    #[prost(bool, tag = "1")]
+    pub stops_writes: bool,
+    /// The revision to which the history would be compacted; 0 for none.
+    #[prost(int64, tag = "2")]
+    pub compacts_to: i64,
+    /// The estimated bytes of history that this would discard.
+    #[prost(uint64, tag = "3")]
+    pub discarded_bytes: u64,
+    /// The bytes that count against the quota now.
+    #[prost(uint64, tag = "4")]
+    pub used_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeRequest {

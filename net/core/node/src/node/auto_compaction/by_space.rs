@@ -11,7 +11,7 @@
 
 use super::Proposer;
 use crate::node::Turn;
-use crate::node::space_usage::{Shares, counted_bytes};
+use crate::node::space_usage::{Shares, SpaceUsage, counted_bytes};
 use crate::node::storage::Storage;
 use reeve_engine::command::{Command, size};
 use reeve_engine::mvcc::HistorySizes;
@@ -64,6 +64,19 @@ fn target(history: &HistorySizes, shares: Shares, quota: u64, eighths: u64) -> O
     // The oldest revision, such as a large delete, cannot be split. On a full store, no later history can take its place either.
     let is_in_the_way = first.end - first.start == 1 && shares.history >= room;
     (left >= floor || is_in_the_way).then_some(first.end)
+}
+
+impl SpaceUsage {
+    /// The revision to which compaction by space would compact now, if the quota were `quota`.
+    #[must_use]
+    pub fn revision_to_fit(&self, quota: u64) -> Option<i64> {
+        let shares = Shares {
+            current: self.current_bytes,
+            history: self.history_bytes,
+            reclaimable: self.reclaimable_bytes,
+        };
+        target(&self.sizes, shares, quota, LEADER_EIGHTHS)
+    }
 }
 
 impl BySpace {

@@ -1,5 +1,7 @@
 //! The Settings service, which shows and changes the settings of the cluster, and their metrics.
 
+mod preview;
+
 use crate::metrics::{Exposition, Kind};
 use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::auth::Proposer;
@@ -41,6 +43,7 @@ async fn header(handle: &SequencerHandle) -> Result<ResponseHeader, Failure> {
 fn response(settings: &Settings) -> GetResponse {
     GetResponse {
         header: None,
+        preview: None,
         cluster: Some(settings.cluster.clone()),
         flags: Some(settings.flags.clone()),
         effective: Some(settings.effective.clone()),
@@ -53,6 +56,7 @@ async fn get(handle: Rc<SequencerHandle>, request: GetRequest) -> Result<GetResp
     }
     Ok(GetResponse {
         header: Some(header(&handle).await?),
+        preview: (request.preview).map(|change| preview::consequences(&handle.published, change)),
         ..response(&handle.published.settings())
     })
 }
