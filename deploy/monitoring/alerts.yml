@@ -66,6 +66,15 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Delete keys and compact, or raise the quota."
           runbook: docs/operating/maintenance.md#space-quota
 
+      # All members report the same usage.
+      - alert: ReevePrefixQuotaRunsOut
+        expr: max by (job, prefix) (reeve_prefix_quota_used_ratio{job="reeve"}) >= 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The prefix {{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota. At 100%, writes that add to it are rejected."
+          runbook: docs/operating/teams.md#watch-the-usage
+
       - alert: ReeveSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="reeve"}[5m])) > 0.1
         for: 10m

@@ -38,6 +38,19 @@ tests:
       - { series: 'up{job="reeve", instance="c"}', values: "0x10" }
     alert_rule_test: *no_quorum
 
+  - name: one prefix nears its quota on all members, and another does so briefly
+    interval: 1m
+    input_series:
+      - { series: 'reeve_prefix_quota_used_ratio{job="reeve", instance="a", prefix="/blue/"}', values: "0.9x10" }
+      - { series: 'reeve_prefix_quota_used_ratio{job="reeve", instance="b", prefix="/blue/"}', values: "0.9x10" }
+      - { series: 'reeve_prefix_quota_used_ratio{job="reeve", instance="a", prefix="/red/"}', values: "0.79x7 1x2" }
+    alert_rule_test:
+      - alertname: ReevePrefixQuotaRunsOut
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: reeve, prefix: /blue/ }
+            exp_annotations: { summary: "The prefix /blue/ uses 90% of its quota. At 100%, writes that add to it are rejected.", runbook: "docs/operating/teams.md#watch-the-usage" }
+
   - name: one member stalls briefly and another stays stalled
     interval: 1m
     input_series:

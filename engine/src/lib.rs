@@ -48,6 +48,7 @@ pub mod mvcc;
 pub mod origin;
 pub mod pages;
 mod planted;
+pub mod quota;
 pub mod rows;
 pub mod seccomp;
 pub mod settings;

@@ -79,7 +79,7 @@ impl Member {
     }
 
     fn checkpoint(&mut self) {
-        let applier = &self.applier;
+        let applier = &mut self.applier;
         self.rig.write(|store| applier.save(store)).unwrap();
         self.rig.store.publish();
         self.rig.checkpoint(self.index);

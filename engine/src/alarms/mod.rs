@@ -46,6 +46,7 @@ impl Effect {
     pub(crate) fn of(body: &Body<'_>) -> Self {
         match body {
             Body::MemberAttributes(_)
+            | Body::Quota(_)
             | Body::ClusterVersion(_)
             | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)

@@ -12,6 +12,7 @@ mod lease_checkpoints;
 mod outcome;
 mod parsed;
 mod put;
+mod quota;
 mod txn;
 
 use bytes::Bytes;
@@ -31,6 +32,7 @@ use crate::mvcc::{
 };
 use crate::origin::{self, LogOrigin};
 use crate::pages::Outcome;
+use crate::quota::{QuotaTable, QuotaWork};
 use crate::rows::{Budget, Refusal, Step, Writer};
 use crate::settings::StoredSettings;
 use crate::value::StoredValue;
@@ -49,6 +51,7 @@ pub struct Applier {
     state: State,
     scratch: Scratch,
     alarms: AlarmTable,
+    quotas: QuotaTable,
     auth: AuthState,
     identity: u64,
     settings: StoredSettings,
@@ -74,6 +77,7 @@ impl Applier {
             ledger: HistoryLedger::load(view, &state)?,
             scratch: Scratch::default(),
             alarms: AlarmTable::load(view)?,
+            quotas: QuotaTable::load(view)?,
             auth: AuthState::load(view)?,
             identity: crate::members::load_identity(view)?,
             settings: StoredSettings::load(view)?,
@@ -105,6 +109,12 @@ impl Applier {
     /// The ledger, for its background work and for the reports of sweeps.
     pub fn ledger_mut(&mut self) -> &mut HistoryLedger {
         &mut self.ledger
+    }
+
+    /// The quotas on prefixes. Their usage includes the changes of an unfinished command.
+    #[must_use]
+    pub fn quotas(&self) -> &QuotaTable {
+        &self.quotas
     }
 
     /// Whether authentication is enabled, and the auth revision.
@@ -176,9 +186,9 @@ impl Applier {
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
-    /// Returns [`PageAccessError`](crate::pages::PageAccessError) without changing the store. If it asks for pages or space,
-    /// provide them and call `save` again.
-    pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
+    /// [`PageAccessError`](crate::pages::PageAccessError). If it asks for pages or space, provide them and call `save` again.
+    pub fn save(&mut self, store: &mut impl Writer) -> Outcome<()> {
+        self.quotas.save(store)?;
         self.state.save(store)
     }
 
@@ -229,12 +239,7 @@ impl<W: Writer> Context<'_, W> {
         let revision = self.next_revision();
         let wants_previous = put.prev_kv && self.response.is_wanted();
         let mut previous = wants_previous.then(KeyValues::default);
-        let value = if self.has_packed_values {
-            let value = StoredValue::from_packed(put.value);
-            value.unwrap_or_else(|| unreachable!("invalid packed value header in a parsed command"))
-        } else {
-            StoredValue::Plain(put.value)
-        };
+        let value = stored_value(put, self.has_packed_values);
         let new = NewValue {
             key: put.key,
             value: (!put.ignore_value).then_some(value),
@@ -245,6 +250,7 @@ impl<W: Writer> Context<'_, W> {
         self.change().put(revision, new, previous.as_mut())?;
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
+        self.count_put(put, value);
         self.response.take(bytes_of(previous.as_ref()));
 
         // Charge the budget for the old value. It may have been decompressed, which the command's length does not account for.
@@ -269,11 +275,21 @@ impl<W: Writer> Context<'_, W> {
             .change()
             .delete(revision, key, batched, previous.as_deref_mut())?;
         *self.changes += i64::from(deleted);
+        self.count_delete(key);
         let read = bytes_of(previous.as_deref()) - before;
         self.response.take(read);
         self.budget.take_bytes(read);
         Ok(deleted)
     }
+}
+
+#[inline]
+fn stored_value<'a>(put: &Put<'a>, is_packed: bool) -> StoredValue<'a> {
+    if !is_packed {
+        return StoredValue::Plain(put.value);
+    }
+    let value = StoredValue::from_packed(put.value);
+    value.unwrap_or_else(|| unreachable!("invalid packed value header in a parsed command"))
 }
 
 fn bytes_of(pairs: Option<&KeyValues>) -> u64 {
@@ -315,6 +331,7 @@ enum Work {
     Members,
     Alarm(AlarmChange),
     Auth(AuthChange),
+    Quota(Box<QuotaWork>),
 }
 
 #[derive(Debug)]
@@ -360,6 +377,7 @@ impl ApplyTask {
             | Body::Settings(_) => Work::Members,
             Body::Alarm(change) => Work::Alarm(change),
             Body::Auth(_) => Work::Auth(AuthChange::default()),
+            Body::Quota(_) => Work::Quota(Box::default()),
         };
         Ok(Self {
             index,
@@ -530,6 +548,7 @@ impl ApplyTask {
             Work::Members => context.set_members(command),
             Work::Alarm(change) => context.set_alarm(*change),
             Work::Auth(change) => context.change_auth(command, change, self.index),
+            Work::Quota(work) => context.change_quota(command, work),
         }
     }
 }

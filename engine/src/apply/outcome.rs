@@ -68,6 +68,8 @@ pub enum Applied {
     Settings,
     /// A configuration change entry changed the membership.
     MembersChanged,
+    /// The quota of a prefix was set or removed.
+    QuotaChanged,
     /// The alarm is now active. It may have been active before.
     AlarmRaised(Alarm),
     /// The alarm was cleared, or `None` if nothing was cleared.
@@ -116,6 +118,7 @@ pub(super) fn mix_outcome(mixer: &mut Mixer, applied: &Applied) {
         // The rows that these commands wrote have already been hashed.
         | Applied::Auth { .. }
         | Applied::Settings
+        | Applied::QuotaChanged
         | Applied::TooLargeToAnswer
         | Applied::MembersChanged => {}
     }

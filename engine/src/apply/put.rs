@@ -2,7 +2,7 @@
 
 use super::{Applied, Context};
 use crate::command::Put;
-use crate::mvcc::{KeyValues, validate_put};
+use crate::mvcc::KeyValues;
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use std::ops::Range;
@@ -51,8 +51,7 @@ impl PutWork {
             ignore_value: self.ignore_value,
             ignore_lease: self.ignore_lease,
         };
-        let compacted = context.applier.state.compacted;
-        if let Some(refusal) = validate_put(context.store, &put, compacted)? {
+        if let Some(refusal) = context.refusal_of(&put)? {
             return Ok(Step::Refused(refusal));
         }
         let (revision, previous) = context.put(&put)?;

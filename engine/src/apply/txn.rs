@@ -6,6 +6,7 @@ use super::{Applied, Context};
 use crate::command::DeleteRange;
 use crate::mvcc::{FlatOperation, KeyValues, OperationResult, TxnProgress, TxnResult};
 use crate::pages::Outcome;
+use crate::quota::BranchCheck;
 use crate::rows::{Step, Writer};
 use bytes::Bytes;
 
@@ -27,6 +28,7 @@ self_cell::self_cell!(
 pub(super) struct TxnWork {
     parsed: Option<ParsedTxn>,
     progress: TxnProgress,
+    quota_check: BranchCheck,
     /// A deletion that takes several slices.
     deletion: Option<(Deletes, KeyValues)>,
 }
@@ -53,6 +55,12 @@ impl TxnWork {
         }
 
         let flat = parsed.borrow_dependent();
+        match context.check_quotas(&mut self.quota_check, flat)? {
+            Step::Done(()) => {}
+            Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
+            Step::Yield => return Ok(Step::Yield),
+        }
+
         while let Some(operation) = flat.get(progress.next) {
             if !context.budget.take() {
                 return Ok(Step::Yield);

@@ -49,6 +49,7 @@ impl<'a> Need<'a> {
             | Body::LeaseGrant(_)
             | Body::Compact(_)
             | Body::MemberAttributes(_)
+            | Body::Quota(_)
             | Body::ClusterVersion(_)
             | Body::LeaseCheckpoints(_)
             | Body::Downgrade(_)

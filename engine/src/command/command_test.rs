@@ -1,11 +1,11 @@
 //! Tests that commands round-trip through their encoding, and that invalid input is rejected with a specific error.
 
 use super::{
-    Access, Alarm, AlarmCause, AlarmChange, AuthCommand, Body, ClusterVersion, Command,
+    Access, Alarm, AlarmCause, AlarmChange, Amount, AuthCommand, Body, ClusterVersion, Command,
     CommandError, Compact, Compare, CompareTarget, DeleteRange, Encoder, Header, LeaseCheckpoint,
     LeaseCheckpoints, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes, Operation,
-    Permission, Put, RangeRequest, Relation, ReplaceSettings, RequestId, Secret, SortOrder,
-    SortTarget, Txn, size,
+    Permission, Put, QuotaChange, RangeRequest, Relation, ReplaceSettings, RequestId, Secret,
+    SortOrder, SortTarget, Txn, size,
 };
 
 const HEADER: Header<'_> = Header {
@@ -124,6 +124,12 @@ fn bodies() -> Vec<Body<'static>> {
         Body::Settings(ReplaceSettings {
             expected_hash: u64::MAX,
             encoded: b"settings",
+        }),
+        Body::Quota(QuotaChange::default()),
+        Body::Quota(QuotaChange {
+            prefix: b"a/",
+            limit: Amount { bytes: 1, keys: 2 },
+            count_keys: 3,
         }),
         Body::Alarm(AlarmChange::default()),
         Body::Alarm(AlarmChange {

@@ -7,13 +7,13 @@ use flatbuffers::{
 
 use super::schema::{
     IDENTIFIER, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
-    lease_grant, lease_revoke, member_attributes, operation, put, range, settings, txn,
+    lease_grant, lease_revoke, member_attributes, operation, put, quota, range, settings, txn,
 };
 use super::{
     AlarmCause, AlarmChange, Body, ClusterVersion, CommandError, Compact, Compare, CompareTarget,
     DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseGrant, LeaseRevoke, MAX_TXN_DEPTH,
-    MemberAttributes, Operation, Put, RangeRequest, Relation, ReplaceSettings, SortOrder,
-    SortTarget, Txn, ValueEncoding, auth,
+    MemberAttributes, Operation, Put, QuotaChange, RangeRequest, Relation, ReplaceSettings,
+    SortOrder, SortTarget, Txn, ValueEncoding, auth,
 };
 use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
@@ -178,6 +178,7 @@ impl Encoder {
                 command::CLUSTER_VERSION,
                 self.write_cluster_version(&body.cluster_version, &body.checkpoints),
             ),
+            Body::Quota(body) => (command::QUOTA, self.write_quota(body)),
             Body::Alarm(body) => (command::ALARM, self.write_alarm(body)),
             Body::Auth(body) => (command::AUTH, auth::write(&mut self.builder, body)),
             Body::Downgrade(body) => (command::DOWNGRADE, self.write_downgrade(body)),
@@ -422,6 +423,17 @@ impl Encoder {
         if let Some(checkpoints) = checkpoints {
             builder.push_slot_always(cluster_version::LEASE_CHECKPOINTS, checkpoints);
         }
+        builder.end_table(start)
+    }
+
+    fn write_quota(&mut self, body: &QuotaChange<'_>) -> Table {
+        let prefix = self.builder.create_byte_string(body.prefix);
+        let builder = &mut self.builder;
+        let start = builder.start_table();
+        builder.push_slot(quota::BYTES, body.limit.bytes, 0);
+        builder.push_slot(quota::KEYS, body.limit.keys, 0);
+        builder.push_slot(quota::COUNT_KEYS, body.count_keys, 0);
+        builder.push_slot_always(quota::PREFIX, prefix);
         builder.end_table(start)
     }
 

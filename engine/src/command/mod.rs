@@ -22,6 +22,7 @@ mod mark;
 mod name;
 mod parse;
 mod permission;
+mod quota;
 mod schema;
 pub mod size;
 
@@ -42,6 +43,7 @@ pub use lease_checkpoints::{
 pub use mark::{IDENTITY_FORMAT, TimeMark};
 pub use parse::{CommandError, has_packed_values};
 pub use permission::{Access, Permission, Secret};
+pub use quota::{Amount, QuotaChange};
 
 pub(crate) use fast_path::first_key;
 pub(crate) use lengths::visit_lengths;
@@ -139,6 +141,8 @@ pub enum Body<'a> {
     ClusterVersion(ClusterVersion<'a>),
     /// Raises or clears an alarm. Requires cluster support for [`ALARM_FORMAT`].
     Alarm(AlarmChange),
+    /// Sets or removes the quota of a prefix. Requires cluster support for [`SETTINGS_FORMAT`].
+    Quota(QuotaChange<'a>),
     /// Changes users, roles or permissions. Requires cluster support for [`AUTH_FORMAT`].
     Auth(AuthCommand<'a>),
     /// Starts or ends a downgrade. Requires cluster support for [`DOWNGRADE_FORMAT`].

@@ -18,6 +18,7 @@ impl Body<'_> {
             Self::ClusterVersion(_) => "ClusterVersionSet",
             Self::Downgrade(_) => "DowngradeInfoSet",
             Self::Settings(_) => "SettingsSet",
+            Self::Quota(_) => "PrefixQuota",
             Self::Alarm(_) => "Alarm",
             Self::Auth(command) => command.name(),
         }

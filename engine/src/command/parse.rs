@@ -6,13 +6,13 @@ use crate::value::StoredValue;
 
 use super::schema::{
     self, Fields, Node, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
-    lease_grant, lease_revoke, member_attributes, operation, put, range, settings, txn,
+    lease_grant, lease_revoke, member_attributes, operation, put, quota, range, settings, txn,
 };
 use super::{
-    Alarm, AlarmCause, AlarmChange, Body, ClusterVersion, Command, Compact, Compare, CompareTarget,
-    DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseCheckpoints, LeaseGrant, LeaseRevoke,
-    MAX_TXN_DEPTH, MemberAttributes, Operation, Put, RangeRequest, Relation, ReplaceSettings,
-    RequestId, SortOrder, SortTarget, Txn, auth,
+    Alarm, AlarmCause, AlarmChange, Amount, Body, ClusterVersion, Command, Compact, Compare,
+    CompareTarget, DeleteRange, Downgrade, Header, LeaseCheckpoint, LeaseCheckpoints, LeaseGrant,
+    LeaseRevoke, MAX_TXN_DEPTH, MemberAttributes, Operation, Put, QuotaChange, RangeRequest,
+    Relation, ReplaceSettings, RequestId, SortOrder, SortTarget, Txn, auth,
 };
 
 /// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
@@ -138,6 +138,14 @@ fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
             format: body()?.unsigned(member_attributes::FORMAT),
         }),
         command::CLUSTER_VERSION => read_cluster_version(body()?),
+        command::QUOTA => Body::Quota(QuotaChange {
+            prefix: body()?.bytes(quota::PREFIX),
+            limit: Amount {
+                bytes: body()?.unsigned(quota::BYTES),
+                keys: body()?.unsigned(quota::KEYS),
+            },
+            count_keys: body()?.unsigned(quota::COUNT_KEYS),
+        }),
         command::ALARM => Body::Alarm(read_alarm(body()?)?),
         command::AUTH => Body::Auth(auth::read(body()?)?),
         command::DOWNGRADE => Body::Downgrade(Downgrade {

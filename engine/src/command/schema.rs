@@ -142,6 +142,15 @@ pub(super) mod cluster_version {
     pub(in super::super) const JUMP_FLOOR: VOffsetT = slot(3);
 }
 
+/// Fields of `Quota`.
+pub(super) mod quota {
+    use super::{VOffsetT, slot};
+    pub(in super::super) const PREFIX: VOffsetT = slot(0);
+    pub(in super::super) const BYTES: VOffsetT = slot(1);
+    pub(in super::super) const KEYS: VOffsetT = slot(2);
+    pub(in super::super) const COUNT_KEYS: VOffsetT = slot(3);
+}
+
 /// Fields of `Alarm`.
 pub(super) mod alarm {
     use super::{VOffsetT, slot};
@@ -215,6 +224,7 @@ pub(super) mod command {
     pub(in super::super) const AUTH: u8 = 10;
     pub(in super::super) const DOWNGRADE: u8 = 11;
     pub(in super::super) const SETTINGS: u8 = 12;
+    pub(in super::super) const QUOTA: u8 = 13;
 }
 
 struct PutTable;
@@ -228,6 +238,7 @@ struct LeaseGrantTable;
 struct LeaseRevokeTable;
 struct MemberAttributesTable;
 struct ClusterVersionTable;
+struct QuotaTable;
 struct AlarmTable;
 struct AuthTable;
 struct DowngradeTable;
@@ -388,6 +399,18 @@ impl Verifiable for ClusterVersionTable {
     }
 }
 
+impl Verifiable for QuotaTable {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
+        v.visit_table(pos)?
+            .visit_field::<Bytes<'_>>("prefix", quota::PREFIX, true)?
+            .visit_field::<u64>("bytes", quota::BYTES, false)?
+            .visit_field::<u64>("keys", quota::KEYS, false)?
+            .visit_field::<u64>("count_keys", quota::COUNT_KEYS, false)?
+            .finish();
+        Ok(())
+    }
+}
+
 impl Verifiable for AlarmTable {
     fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
@@ -478,6 +501,7 @@ fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Veri
         command::CLUSTER_VERSION => {
             v.verify_union_variant::<ForwardsUOffset<ClusterVersionTable>>("ClusterVersion", pos)
         }
+        command::QUOTA => v.verify_union_variant::<ForwardsUOffset<QuotaTable>>("Quota", pos),
         command::ALARM => v.verify_union_variant::<ForwardsUOffset<AlarmTable>>("Alarm", pos),
         command::AUTH => v.verify_union_variant::<ForwardsUOffset<AuthTable>>("Auth", pos),
         command::DOWNGRADE => {

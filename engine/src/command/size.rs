@@ -26,6 +26,7 @@ pub fn quota_cost(body: &Body<'_>) -> u64 {
         | Body::Compact(_)
         | Body::LeaseRevoke(_)
         | Body::MemberAttributes(_)
+        | Body::Quota(_)
         | Body::ClusterVersion(_)
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
@@ -72,6 +73,7 @@ pub fn needs_space(body: &Body<'_>) -> bool {
         | Body::Compact(_)
         | Body::LeaseRevoke(_)
         | Body::MemberAttributes(_)
+        | Body::Quota(_)
         | Body::ClusterVersion(_)
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)
@@ -103,6 +105,7 @@ pub fn message_bytes(body: &Body<'_>) -> usize {
         }
         Body::ClusterVersion(version) => bytes_field(version.version),
         Body::LeaseCheckpoints(body) => bytes_field(body.cluster_version.version),
+        Body::Quota(change) => bytes_field(change.prefix),
         Body::Alarm(change) => {
             flag_field(true)
                 + number_field(change.alarm.member.cast_signed())

@@ -92,7 +92,7 @@ pub(crate) use pieces::{append_whole, is_piece, whole_blob, whole_row};
 pub(crate) use prefetch::{with_blob_prefetch, with_delete_prefetch, with_row_prefetch};
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::TxnProgress;
-pub(crate) use walk::single_version;
+pub(crate) use walk::{Flow, Walk, single_version};
 pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, validate_put};
 
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the

@@ -49,6 +49,7 @@ pub fn prefetch_keys(
         }
         // These commands are rare, and their few rows are normally in memory.
         Body::MemberAttributes(_)
+        | Body::Quota(_)
         | Body::ClusterVersion(_)
         | Body::Alarm(_)
         | Body::Auth(_)

@@ -12,6 +12,8 @@
 //! "history"     sizes of the history, see `ledger`                         this store and its snapshots
 //! "jump"        the last revision jump, see `crate::jump`                  all members that know it
 //! "origin/"...  the origin of the Raft log, see `crate::origin`            all members that know it
+//! "quota/"...   the quota of a prefix, see `crate::quota`                  all members
+//! "usage/"...   the usage of those quotas                                  all members
 //! ```
 
 use super::digest::Digest;

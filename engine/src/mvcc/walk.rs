@@ -122,6 +122,26 @@ impl Walk {
         Ok(Step::Done(Flow::Continue))
     }
 
+    /// Like [`step`](Self::step), for the current keys from `start` on. `visit` gets the length of each value, which is not read.
+    pub(crate) fn step_lengths(
+        &mut self,
+        view: &impl View,
+        start: &[u8],
+        point: ReadPoint,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&[u8], u64) -> Flow,
+    ) -> Outcome<Step<Flow>> {
+        let spec = WalkSpec {
+            interval: Interval::From(start),
+            backward: false,
+            at: point.current,
+            point,
+        };
+        self.step(view, &spec, budget, &mut |_, key, version| {
+            Ok(visit(key, version.value_length()))
+        })
+    }
+
     /// Positions the cursor on the first entry of this slice.
     fn begin<'v>(
         &self,

@@ -41,6 +41,8 @@ pub(crate) struct Scratch {
     packed: Vec<u8>,
     lease_key: Vec<u8>,
     metadata: Vec<u8>,
+    /// The length of the value that the last change replaced, or `None` if its key did not exist.
+    pub(crate) old_length: Option<u64>,
     /// A hash of the current command's changes, for the state digest.
     pub(crate) changed: Mixer,
     /// A hash of the current command's key changes that does not depend on compression, so that a backup can be checked against
@@ -362,6 +364,7 @@ impl<W: Writer> Change<'_, W> {
         };
         // A compacted tombstone counts as no row, but the key keeps its slot until that row is removed.
         let slot = row.and_then(|row| row.slot);
+        self.scratch.old_length = row.filter(|row| row.live).map(|row| row.value_length);
         let Some(row) = row.filter(|row| is_visible(row, self.compacted)) else {
             let first = PushResult {
                 rank: 1,

@@ -6,7 +6,7 @@ mod error;
 mod refusal;
 mod step;
 
-pub use refusal::{AuthRefusal, Refusal};
+pub use refusal::{AuthRefusal, QuotaUnit, Refusal};
 pub use step::{Budget, Step, run_to_end};
 
 pub(crate) use codec::{RowReader, put_varint, varint_length};

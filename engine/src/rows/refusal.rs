@@ -76,9 +76,29 @@ pub enum Refusal {
     /// A `NOSPACE` alarm is active.
     #[error("database space exceeded")]
     NoSpace,
+    /// The write would take a prefix above a limit of its quota.
+    #[error("prefix quota exceeded")]
+    OverQuota {
+        /// The position of the quota in the [table](crate::quota::QuotaTable), which holds until the next command.
+        number: usize,
+        /// Which limit.
+        unit: QuotaUnit,
+    },
+    /// A new quota overlaps with another one, or there are too many. No client waits for this.
+    #[error("invalid prefix quota")]
+    InvalidQuota,
     /// The caller lacks permission, or a change to users or roles is invalid.
     #[error(transparent)]
     Auth(#[from] AuthRefusal),
+}
+
+/// The two limits of a prefix's quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaUnit {
+    /// The limit on its bytes.
+    Bytes,
+    /// The limit on its number of keys.
+    Keys,
 }
 
 /// Why authentication, authorization or a change to users and roles is refused.

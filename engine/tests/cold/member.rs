@@ -176,7 +176,7 @@ impl Member {
     }
 
     fn publish(&mut self) {
-        if let Some(applier) = self.applier.take() {
+        if let Some(mut applier) = self.applier.take() {
             self.write(|store, _| applier.save(store).map(Step::Done));
         }
         self.store.publish();

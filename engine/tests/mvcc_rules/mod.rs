@@ -8,6 +8,7 @@ mod answers;
 mod compaction;
 mod interface;
 mod leases;
+mod quotas;
 mod requests;
 mod revisions;
 mod server;

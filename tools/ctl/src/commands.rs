@@ -32,6 +32,7 @@ mod offline;
 mod pages;
 mod past_events;
 mod queue;
+mod quota;
 mod rates;
 mod records;
 mod removal;
@@ -80,6 +81,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Downgrade { command } => maintenance::downgrade(context, command).await,
         Command::Snapshot { command } => snapshot::run(context, command).await,
         Command::Setting { command } => setting::run(context, command).await,
+        Command::Quota { command } => quota::run(context, command).await,
         Command::Backup(options) => archive::run(context, options).await,
         Command::Undo(options) => undo::run(context, &options).await,
         Command::Audit(options) => audit::run(context, &options).await,

@@ -4,15 +4,7 @@ use bytes::Bytes;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
-/// The range end that covers all keys with this prefix.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let Some(last) = prefix.iter().rposition(|byte| *byte < 0xff) else {
-        return vec![0];
-    };
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    end
-}
+pub(crate) use reeve_api::prefix_end;
 
 /// The key and range end for `--prefix` and `--from-key`.
 pub(crate) fn interval(key: impl AsRef<OsStr>, prefix: bool, from_key: bool) -> (Bytes, Bytes) {

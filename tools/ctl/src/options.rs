@@ -6,6 +6,7 @@ mod client_admin;
 mod examples;
 mod integer;
 mod offline;
+mod quota;
 mod recovery;
 #[cfg(test)]
 mod reorder_test;
@@ -14,6 +15,7 @@ mod usage;
 
 pub(crate) use client_admin::{ClientCommand, ClientOrder, LimitClient, ListClients, LogLevel};
 pub(crate) use offline::Restore;
+pub(crate) use quota::QuotaCommand;
 pub(crate) use recovery::{
     Adopt, Audit, Backup, BackupCheck, BackupCommand, ExpiredLeases, History, LiveLeases,
     RevisionsArgument, Time, Undo,

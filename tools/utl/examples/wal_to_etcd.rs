@@ -85,6 +85,7 @@ fn request(data: &[u8]) -> Outcome<RaftRequest> {
         Body::LeaseGrant(body) => request.lease_grant.get_or_insert_default().id = body.id,
         Body::LeaseRevoke(body) => request.lease_revoke.get_or_insert_default().id = body.id,
         Body::MemberAttributes(_)
+        | Body::Quota(_)
         | Body::ClusterVersion(_)
         | Body::LeaseCheckpoints(_)
         | Body::Alarm(_)

@@ -1,6 +1,7 @@
 //! A test member: a store with methods to apply commands and run reads.
 
 mod encoder;
+mod restore;
 
 use bytes::Bytes;
 
@@ -17,6 +18,7 @@ use crate::mvcc::{
     SweepMode, TxnResult, WatchScan, key_metadata,
 };
 use crate::pages::{Outcome, PageAccessError};
+use crate::quota::QuotaTable;
 use crate::rows::{Budget, Refusal, Step};
 use reeve_tier::Random;
 
@@ -97,6 +99,10 @@ impl Member {
 
     pub(super) fn state(&self) -> State {
         self.applier.state()
+    }
+
+    pub(super) fn quotas(&self) -> &QuotaTable {
+        self.applier.quotas()
     }
 
     /// Simulates a restart by dropping all state outside the store. A file-backed store reverts to a checkpoint and replays the
@@ -567,6 +573,7 @@ fn reply(applied: &Applied) -> Reply {
             id,
             deleted,
         },
+        Applied::QuotaChanged => Reply::QuotaChanged,
         Applied::MemberAttributes(_)
         | Applied::ClusterVersion(_)
         | Applied::Settings

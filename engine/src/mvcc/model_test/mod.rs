@@ -11,6 +11,7 @@ mod generate;
 mod member;
 mod model;
 mod paged;
+mod quotas;
 mod snapshot;
 
 use generate::Generator;

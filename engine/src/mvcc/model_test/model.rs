@@ -86,6 +86,7 @@ pub(super) enum Reply {
         id: i64,
         deleted: i64,
     },
+    QuotaChanged,
 }
 
 pub(super) type Response = Result<Reply, Refusal>;
@@ -176,6 +177,7 @@ impl Model {
             Body::LeaseGrant(grant) => self.grant(*grant),
             Body::LeaseRevoke(revoke) => self.revoke(*revoke),
             Body::MemberAttributes(_)
+            | Body::Quota(_)
             | Body::ClusterVersion(_)
             | Body::LeaseCheckpoints(_)
             | Body::Alarm(_)

@@ -8,6 +8,7 @@ use crate::btree::{Store, StoreOptions};
 use crate::disk::Disk;
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, SweepMode};
 use crate::pages::{PAGE_BYTES, PageAccessError, PageSource};
+use crate::quota::QuotaTable;
 use crate::rows::{Budget, Step};
 use crate::simulated_disk::{SimulatedDevice, SimulatedSource};
 use crate::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
@@ -35,6 +36,8 @@ impl Member {
         let expected = hashes(&self.store);
         self.store.unpin();
         let mut copy = self.copied(state);
+        let quotas = blocking_read(copy.space(), || QuotaTable::load(&copy));
+        assert_eq!(quotas.all(), self.quotas().all());
         assert_eq!(hashes(&copy), expected);
         let is_due = blocking_read(self.store.space(), || CompactTask::is_due(&self.store));
         let is_due_in_copy = blocking_read(copy.space(), || CompactTask::is_due(&copy));

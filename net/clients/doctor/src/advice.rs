@@ -45,6 +45,7 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     found.0.extend(super::learners::full_limit(cluster));
     found.0.extend(super::never_joined::findings(cluster));
     found.0.extend(super::limits::findings(cluster));
+    found.0.extend(super::prefix_quotas::findings(cluster));
     found.0.extend(super::peer_port::findings(cluster));
     found.check_v2_access(cluster);
     found.check_versions(cluster);

@@ -55,6 +55,22 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn a_prefix_near_its_quota_is_reported_once() {
+    let metrics = needed_metrics(concat!(
+        "reeve_version 1\n",
+        "reeve_prefix_quota_used_ratio{prefix=\"/a/\"} 0.79\n",
+        "reeve_prefix_quota_used_ratio{prefix=\"/{b}, \\\\xff/\"} 0.8\n",
+    ));
+    let found = findings_after(|cluster| {
+        for member in &mut cluster.members {
+            member.http_responses = vec![("metrics", Ok(metrics.clone()))];
+        }
+    });
+    let text = r#"the prefix "/{b}, \xff/" uses 80 % of its quota"#;
+    assert_eq!(found, [(Severity::Warning, text.to_owned())]);
+}
+
+#[test]
 fn a_member_without_metrics_is_not_assumed_to_run_etcd() {
     let with_large_file = |metrics: Result<&str, &str>| {
         findings_after(|cluster| {

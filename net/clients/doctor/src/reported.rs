@@ -59,6 +59,7 @@ pub fn needed_metrics(text: &str) -> String {
             .chain(&crate::ranks::METRICS)
             .chain(&[crate::MAX_LEARNERS_METRIC, crate::limits::COUNT_METRIC])
             .any(|name| line.starts_with(name))
+            || crate::prefix_quotas::nearly_full(line).next().is_some()
     };
     text.split_inclusive('\n').filter(is_needed).collect()
 }

@@ -20,6 +20,7 @@ use reeve_engine::mvcc::{
     with_upcoming_pages,
 };
 use reeve_engine::pages::{PageAccessError, PageFault};
+use reeve_engine::quota::PrefixQuota;
 use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -31,6 +32,8 @@ pub struct CommandResult {
     pub request: RequestId,
     /// The command's effect, or why it was rejected.
     pub outcome: Result<Applied, Refusal>,
+    /// The quota that a [`Refusal::OverQuota`] refers to. Later commands may renumber the quotas.
+    pub exceeded_quota: Option<Box<PrefixQuota>>,
     /// Milliseconds spent applying it; 0 if it took a single turn.
     pub took_ms: u64,
 }
@@ -99,6 +102,16 @@ fn check_format(members: &MemberTable, format: u64) -> Result<(), NodeError> {
         }),
         _ => Ok(()),
     }
+}
+
+fn exceeded_quota(
+    applier: &Applier,
+    outcome: &Result<Applied, Refusal>,
+) -> Option<Box<PrefixQuota>> {
+    let Err(Refusal::OverQuota { number, .. }) = outcome else {
+        return None;
+    };
+    applier.quotas().all().get(*number).cloned().map(Box::new)
 }
 
 #[derive(Debug, Default)]
@@ -547,6 +560,7 @@ impl Pipeline {
         if request.member == self.nonce || changes_leases {
             self.unpublished.push(CommandResult {
                 request,
+                exceeded_quota: exceeded_quota(&self.applier, &outcome),
                 outcome,
                 took_ms,
             });

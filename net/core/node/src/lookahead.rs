@@ -75,6 +75,7 @@ impl Lookahead {
             Body::DeleteRange(_)
             | Body::Compact(_)
             | Body::MemberAttributes(_)
+            | Body::Quota(_)
             | Body::ClusterVersion(_)
             | Body::LeaseCheckpoints(_)
             | Body::Settings(_)

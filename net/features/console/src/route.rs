@@ -13,7 +13,7 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::journalpb::journal_methods as journal;
 use reeve_api::schema::{self, Message, Method};
-use reeve_api::settingspb::settings_methods;
+use reeve_api::settingspb::{quotas_methods as quotas, settings_methods};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ const READS: &[(&str, &str)] = &[
     ("journal/revision-times", journal::REVISION_TIMES),
     ("lease/leases", lease::LEASE_LEASES),
     ("lease/timetolive", lease::LEASE_TIME_TO_LIVE),
+    ("quotas/usage", quotas::USAGE),
     ("maintenance/status", maintenance::STATUS),
     ("clients/sample", clients::SAMPLE),
     ("clients/list", clients::LIST),

@@ -84,7 +84,7 @@ pub enum RpcError {
     /// The request exceeds `--max-request-bytes`.
     #[error("{0}")]
     TooLarge(String),
-    /// The quota is exhausted.
+    /// The quota of the store or of a prefix is exhausted.
     #[error("{0}")]
     NoSpace(String),
     /// No member has this ID.
@@ -110,6 +110,7 @@ impl RpcError {
     pub fn from_message(message: &str) -> Self {
         let text = message.rsplit("etcdserver: ").next().unwrap_or_default();
         let variant = match text {
+            _ if message.starts_with(reeve_api::quota::EXCEEDED) => RpcError::NoSpace,
             "invalid auth token" | "revision of auth store is old" => RpcError::InvalidToken,
             "permission denied" | "user name is empty" | "user name not found" => RpcError::Denied,
             _ if text.contains("authentication failed") => RpcError::Denied,

@@ -12,9 +12,11 @@ mod client_rank;
 mod client_text;
 pub mod clock;
 pub mod json;
+mod key_range;
 mod lease_id;
 
 pub use client_rank::REQUEST_BYTES;
+pub use key_range::prefix_end;
 pub use lease_id::lease_to_hex;
 
 /// Declares a module with the generated messages of one package.
@@ -96,6 +98,7 @@ generated!(
 );
 
 pub mod policy;
+pub mod quota;
 pub mod schema;
 pub mod settings;
 

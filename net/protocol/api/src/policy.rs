@@ -10,7 +10,7 @@ use crate::etcdserverpb::{
 use crate::health::health_methods as health;
 use crate::journalpb::{journal_methods as journal, lineage_methods as lineage};
 use crate::schema::METHODS;
-use crate::settingspb::settings_methods as settings;
+use crate::settingspb::{quotas_methods as quotas, settings_methods as settings};
 use crate::v3electionpb::election_methods as election;
 use crate::v3lockpb::lock_methods as lock;
 use Forwarding::{KeepAlive, NonRetryable, Retryable, ServerStream, Watch};
@@ -182,6 +182,8 @@ pub const POLICIES: &[Policy] = &[
 
     row(settings::GET,                Root,    NotOutdated, Any,    None,               None, &[]),
     row(settings::CHANGE,             Root,    Confirmed,   Voters, None,               None, &[]),
+    // The handler omits the prefixes to which the caller has no access.
+    row(quotas::USAGE,                User,    WithRequest, Voters, None,               None, &[]),
 ];
 
 const fn row(

@@ -1,6 +1,7 @@
 //! The rules of the cluster's settings: how a change is merged, and which settings are valid.
 
 use crate::clientspb::Limit;
+use crate::quota::{self, InvalidQuota};
 use crate::settingspb::{ClusterSettings, Quota, Retention, Switch};
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ pub enum InvalidSettings {
     LimitedClient,
     #[error("a permanent limit has a rate of requests or of bytes, and no other field")]
     LimitRates,
+    #[error(transparent)]
+    PrefixQuota(#[from] InvalidQuota),
     #[error("the settings would take {0} bytes, and the limit is 1 MiB")]
     TooLarge(usize),
 }
@@ -105,6 +108,7 @@ impl ClusterSettings {
             return Err(InvalidSettings::TooManyLimits);
         }
         self.client_limits.iter().try_for_each(check_limit)?;
+        quota::check(&self.prefix_quotas)?;
 
         match self.encoded_len() {
             ..=MAX_ENCODED_BYTES => Ok(()),

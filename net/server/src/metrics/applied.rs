@@ -7,8 +7,8 @@ use super::{
 };
 use std::time::Duration;
 
-/// etcd's operation names, and Reeve's for a change of settings. The last one covers all other operations.
-const OPERATIONS: [&str; 25] = [
+/// etcd's operation names, and Reeve's for changes of settings and quotas. The last one covers all other operations.
+const OPERATIONS: [&str; 26] = [
     "Put",
     "Txn",
     "DeleteRange",
@@ -21,6 +21,7 @@ const OPERATIONS: [&str; 25] = [
     "ClusterVersionSet",
     "DowngradeInfoSet",
     "SettingsSet",
+    "PrefixQuota",
     "Authenticate",
     "AuthEnable",
     "AuthDisable",

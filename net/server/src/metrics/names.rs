@@ -82,6 +82,7 @@ table! {
         LeasesRenewed => ("etcd_debugging_lease_renewed_total", "Lease renewals served by this member."),
         LimitDelays => ("reeve_client_limit_delayed_requests_total", "Requests that have waited for a limit on their client."),
         LimitRefusals => ("reeve_client_limit_refused_requests_total", "Requests that a limit on their client has refused."),
+        QuotaRefusals => ("reeve_prefix_quota_refused_writes_total", "Writes to this member that the quota of a prefix has refused."),
         WatchEvents => ("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
         FollowerCommits => ("reeve_follower_commits_total", "Entries that this member committed as a follower, without waiting for the leader's commit index."),
         PageMisses => ("reeve_page_misses_total", "Pages of 8 KiB that were needed and had to be read from disk."),

@@ -22,6 +22,9 @@ pub(crate) enum Failure {
     /// The space quota is exceeded, or the disk is full.
     #[error("no space is left")]
     NoSpace,
+    /// The write would exceed the quota of a prefix. The text names the prefix and the limit.
+    #[error("{0}")]
+    OverQuota(Arc<str>),
     /// This member is not the leader.
     #[error("this member is not the leader")]
     NotLeader,

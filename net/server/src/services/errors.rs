@@ -185,6 +185,10 @@ impl From<Refusal> for Status {
             Refusal::LastVoter => not_enough_started(),
             Refusal::Corrupt => corrupt(),
             Refusal::NoSpace => no_space(),
+            Refusal::OverQuota { .. } => {
+                Status::new(Code::ResourceExhausted, reeve_api::quota::EXCEEDED)
+            }
+            Refusal::InvalidQuota => Status::internal("the leader proposed an invalid quota"),
             Refusal::Auth(refusal) => refusal.into(),
             Refusal::SettingsChanged => Status::new(Code::Aborted, refusal.to_string()),
             Refusal::StaleTerm => Status::internal("the lease expiry was proposed in another term"),
@@ -253,6 +257,7 @@ impl From<Failure> for Status {
             Failure::Overloaded => overloaded(),
             Failure::TooLarge => request_too_large(),
             Failure::NoSpace => no_space(),
+            Failure::OverQuota(text) => Status::new(Code::ResourceExhausted, text.to_string()),
             Failure::NotLeader => not_leader(),
             Failure::BadTransferee => bad_transferee(),
             // Only membership changes fail with `Busy`, and they retry it until they time out.

@@ -26,6 +26,7 @@ mod peer;
 mod pinned_read;
 mod prefetch_window;
 mod queues;
+mod quotas;
 mod range;
 mod readings;
 mod require_leader;
@@ -84,6 +85,7 @@ pub(crate) fn serve(
     clients::register(&mut router, clients);
     journal::register(&mut router, handle);
     settings::register(&mut router, handle);
+    quotas::register(&mut router, handle);
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);

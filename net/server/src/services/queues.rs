@@ -148,6 +148,8 @@ impl LockElectionContext {
         check_leader(&self.handle, context)?;
         answer.await.map_err(|status| match status.code {
             Code::Canceled | Code::DeadlineExceeded => status,
+            // etcd lacks this error, so it has the same code in every service.
+            _ if status.message.starts_with(reeve_api::quota::EXCEEDED) => status,
             _ => Status::new(Code::Unknown, status.message),
         })
     }

@@ -62,6 +62,7 @@ pub(super) async fn collect(handle: &SequencerHandle, options: &ClusterOptions) 
             unprotected as f64,
         );
     }
+    super::quotas::expose(handle, &mut to).await;
     if let Ok(alarms) = alarm::raised(handle).await {
         let name = "etcd_debugging_server_alarms";
         to.family(Kind::Gauge, name, "Active alarms, by member.");

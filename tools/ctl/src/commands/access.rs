@@ -229,7 +229,7 @@ async fn show_role(
 
 pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
     match command {
-        RoleCommand::Add { args } => {
+        RoleCommand::Add { readwrite, args } => {
             let name =
                 single_argument(&args, "role add command requires role name as its argument")?;
             let (client, display) = context.connect().await?;
@@ -237,6 +237,12 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
                 name: name.to_owned(),
             };
             let response = client.call(auth_methods::ROLE_ADD, &request).await?;
+            for prefix in readwrite {
+                let request = grant_request(name, Type::Readwrite, interval(prefix, true, false));
+                client
+                    .call(auth_methods::ROLE_GRANT_PERMISSION, &request)
+                    .await?;
+            }
             display
                 .show_message::<pb::AuthRoleAddResponse>(&response, &format!("Role {name} created"))
         }
@@ -279,6 +285,21 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
     }
 }
 
+fn grant_request(
+    role: &str,
+    access: Type,
+    (key, range_end): (Bytes, Bytes),
+) -> pb::AuthRoleGrantPermissionRequest {
+    pb::AuthRoleGrantPermissionRequest {
+        name: role.to_owned(),
+        perm: Some(Permission {
+            perm_type: access as i32,
+            key,
+            range_end,
+        }),
+    }
+}
+
 async fn grant(
     context: &Context,
     args: &[String],
@@ -294,15 +315,7 @@ async fn grant(
     let permission = Type::from_str_name(&kind.to_uppercase());
     let permission =
         permission.ok_or_else(|| Failure::arguments(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = permission_range(range, prefix, from_key)?;
-    let request = pb::AuthRoleGrantPermissionRequest {
-        name: name.clone(),
-        perm: Some(Permission {
-            perm_type: permission as i32,
-            key,
-            range_end,
-        }),
-    };
+    let request = grant_request(name, permission, permission_range(range, prefix, from_key)?);
     let (client, display) = context.connect().await?;
     let response = client
         .call(auth_methods::ROLE_GRANT_PERMISSION, &request)

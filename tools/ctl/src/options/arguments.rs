@@ -76,6 +76,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: super::SettingCommand,
     },
+    /// Shows and limits the keys and bytes of prefixes
+    Quota {
+        #[command(subcommand)]
+        command: super::QuotaCommand,
+    },
     /// Takes verified backups: once, on a schedule or continuously
     Backup(super::Backup),
     /// Reverts some revisions, or puts keys back to an earlier state, as new writes
@@ -473,7 +478,12 @@ pub(crate) enum UserCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// Adds a new role
-    Add { args: Vec<String> },
+    Add {
+        /// Also grant it read and write permission on this prefix; can be repeated
+        #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        readwrite: Vec<String>,
+        args: Vec<String>,
+    },
     /// Deletes a role
     Delete { args: Vec<String> },
     /// Shows a role's permissions

@@ -74,6 +74,12 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "setting reset",
         "reevectl setting reset quota-backend-bytes",
     ),
+    ("quota list", "reevectl quota list"),
+    (
+        "quota set",
+        "reevectl quota set /teams/blue/ --bytes=200MB --keys=100000",
+    ),
+    ("quota remove", "reevectl quota remove /teams/blue/"),
     ("undo", "reevectl undo app/ --revisions=1042"),
     ("audit", "reevectl audit /var/backups/reeve app/ --since=1h"),
     ("move-leader", "reevectl move-leader 8e9e05c52164694d"),

@@ -23,6 +23,7 @@ mod s3;
 mod settings;
 mod slips;
 mod status;
+mod teams;
 mod tools;
 mod twin;
 mod undo;

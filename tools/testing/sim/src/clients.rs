@@ -393,6 +393,7 @@ fn response_of(applied: Applied) -> Response {
         | Applied::ClusterVersion(_)
         | Applied::Settings
         | Applied::Downgrade(_)
+        | Applied::QuotaChanged
         | Applied::MembersChanged
         | Applied::AlarmRaised(_)
         | Applied::AlarmEnded(_) => {

@@ -73,6 +73,9 @@ pub(super) fn describe(line: Line, data: &[u8]) -> Line {
         Body::LeaseCheckpoints(body) => {
             word(line, "lease_checkpoint").number("leases", body.checkpoints.len())
         }
+        Body::Quota(change) => word(line, "quota")
+            .bytes("prefix", change.prefix)
+            .text("limit", format!("{:?}", change.limit)),
         Body::Alarm(change) => word(line, "alarm").text("change", format!("{change:?}")),
         Body::Auth(auth) => word(line, "auth").text("change", describe_auth(auth)),
         Body::Settings(settings) => word(line, "settings").bytes("encoded", settings.encoded),

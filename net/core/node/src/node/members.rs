@@ -58,6 +58,7 @@ pub(crate) fn change_members(
             Ok(_) => Ok(Applied::MembersChanged),
             Err(refusal) => Err(*refusal),
         },
+        exceeded_quota: None,
         took_ms: 0,
     });
     turn.members.push(MembersChanged {

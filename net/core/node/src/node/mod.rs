@@ -27,6 +27,7 @@ mod lost_files;
 mod members;
 mod progress;
 mod publisher;
+mod quota_proposals;
 mod reading;
 mod recovery;
 mod replication;
@@ -68,6 +69,7 @@ use iops_limit::IopsLimit;
 use leases::Leases;
 use log_io::LogIo;
 use progress::{Progress, WatchedDisk, Work};
+use quota_proposals::QuotaProposals;
 use reading::Reads;
 use reeve_engine::disk::{Completion, Disk};
 use reeve_engine::wal::Event as LogEvent;
@@ -102,6 +104,7 @@ pub struct Node<D> {
     admission: Admission,
     time_marks: TimeMarks,
     version_proposals: VersionProposals,
+    quota_proposals: QuotaProposals,
     auto_compaction: AutoCompactor,
 
     // The state machine and its readers.
@@ -223,7 +226,8 @@ impl<D: Disk> Node<D> {
         }
         (self.admission).retry_appends(&mut self.raft, &mut self.storage);
         let (raft, marks) = (&mut self.raft, &mut self.time_marks);
-        (self.version_proposals).propose_if_due(raft, marks, &self.storage.pipeline, &self.options);
+        let (pipeline, has_quotas) = (&self.storage.pipeline, self.quota_proposals.has_quotas());
+        (self.version_proposals).propose_if_due(raft, marks, pipeline, &self.options, has_quotas);
         self.receive_snapshot(now_ms, turn)?;
         self.leases.start_requests(&mut self.raft, now_ms, turn);
         Ok(())
@@ -265,6 +269,7 @@ impl<D: Disk> Node<D> {
         let files = self.incoming.page_files();
         self.outgoing.advance(raft, storage, files, now_ms, turn)?;
         (self.corruption_checks).run(raft, marks, &mut storage.pipeline, turn);
+        turn.work_left |= self.quota_proposals.run(raft, marks, &storage.pipeline);
         self.background.run(background::Context {
             storage,
             checkpoints: &mut self.checkpoints,

@@ -98,6 +98,7 @@ impl<D: Disk> Node<D> {
             admission: Admission::default(),
             time_marks: TimeMarks::new(storage.wal.largest_entry()),
             version_proposals: VersionProposals::new(has_left_cluster),
+            quota_proposals: super::QuotaProposals::default(),
             auto_compaction: AutoCompactor::new(options.auto_compaction),
             applying: Applying::new(state.revision),
             reads: Reads::default(),

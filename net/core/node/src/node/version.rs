@@ -32,16 +32,23 @@ pub(crate) struct VersionProposals {
 }
 
 /// The format that a leader should propose, if any, given that the leader itself supports formats up to `own_format`: the highest
-/// format that all members support, below that of settings. A member that has never started is assumed to run the oldest release.
+/// format that all members support. A member that has never started is assumed to run the oldest release.
 fn format_to_propose(table: &MemberTable, own_format: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let common_format = formats.min().unwrap_or(FIRST_FORMAT);
-    let wanted = common_format
-        .max(FIRST_FORMAT)
-        .min(own_format)
-        .min(SETTINGS_FORMAT - 1);
+    let wanted = common_format.max(FIRST_FORMAT).min(own_format);
     let agreed = table.version.as_ref().map_or(0, |version| version.format);
     (wanted > agreed).then_some(wanted)
+}
+
+/// The highest format that a leader enters by itself. That of settings ends the way back to release 0.8.0, so it waits for the first
+/// change of a setting, unless the cluster was restored with quotas on prefixes.
+fn highest_format(own_format: u64, has_quotas: bool) -> u64 {
+    if has_quotas {
+        own_format
+    } else {
+        own_format.min(SETTINGS_FORMAT - 1)
+    }
 }
 
 impl VersionProposals {
@@ -59,6 +66,7 @@ impl VersionProposals {
         marks: &mut TimeMarks,
         pipeline: &Pipeline,
         options: &NodeOptions,
+        has_quotas: bool,
     ) {
         if !raft.is_leader() {
             return;
@@ -71,7 +79,10 @@ impl VersionProposals {
             return;
         }
 
-        let raised = format_to_propose(pipeline.members(), options.format);
+        let raised = format_to_propose(
+            pipeline.members(),
+            highest_format(options.format, has_quotas),
+        );
         let format = raised.unwrap_or_else(|| pipeline.agreed_format());
         let is_raised = raised.is_some() && (self.term != term || self.format < format);
         // The nonce is a random number that the host draws at every start.
@@ -140,9 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn the_format_of_settings_is_never_entered_by_itself() {
-        assert_eq!(format_to_propose(&table(&[9, 9, 9], 7), 9), Some(8));
-        assert_eq!(format_to_propose(&table(&[9, 9, 9], 8), 9), None);
-        assert_eq!(format_to_propose(&table(&[9, 9, 9], 9), 9), None);
+    fn the_format_of_settings_is_entered_by_itself_only_for_quotas() {
+        let proposed = |agreed, has_quotas| {
+            format_to_propose(&table(&[9, 9, 9], agreed), highest_format(9, has_quotas))
+        };
+        assert_eq!(proposed(7, false), Some(8));
+        assert_eq!(proposed(8, false), None);
+        assert_eq!(proposed(9, false), None);
+        assert_eq!(proposed(8, true), Some(9));
     }
 }

@@ -14,6 +14,7 @@ mod leases;
 mod load;
 mod membership;
 mod progress;
+mod quotas;
 mod ranks;
 mod sizes;
 mod slow_disks;

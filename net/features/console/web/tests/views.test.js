@@ -64,6 +64,17 @@ test('usage follows Refresh, and shows the prefixes with the most keys', async (
   await ui.sees('many/301', '[aria-label=Space] tbody tr:first-child');
 });
 
+test('usage shows a prefix against its quota, and a save beyond it names the limit', async (t) => {
+  await member.put('/<b>q/1', 'x');
+  member.ctl('quota', 'set', '/<b>q/', '--keys=1', '--bytes=1kB');
+  const ui = await open(t, `${member.console}#/usage`);
+  await ui.sees('/<b>q/136 B / 1 kB1 / 1', '[aria-label=Quotas] tbody tr');
+  await ui.go('#/keys');
+  await ui.click('New key');
+  await ui.attempt('Save', { Key: '/<b>q/2' });
+  await ui.sees('A quota is used up: "/<b>q/" is limited to 1 key.');
+});
+
 test('the tree shows the open key after a link, a reload and a save, however far down it is', async (t) => {
   await member.fill(1500, (index) => [`/far/${String(index).padStart(4, '0')}`, '']);
   const ui = await open(t, `${member.console}#/keys?key=/far/0250`);

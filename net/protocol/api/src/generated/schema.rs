@@ -1020,6 +1020,24 @@ pub static SETTINGSPB_CHANGERESPONSE: Message = Message { name: "settingspb.Chan
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_list: false, oneof: None },
     Field { number: 2, name: "cluster", json_name: "cluster", kind: Kind::Message(&SETTINGSPB_CLUSTERSETTINGS), is_list: false, oneof: None },
 ] };
+/// `settingspb.UsageRequest`
+pub static SETTINGSPB_USAGEREQUEST: Message = Message { name: "settingspb.UsageRequest", fields: &[
+    Field { number: 1, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_list: false, oneof: None },
+] };
+/// `settingspb.UsageResponse`
+pub static SETTINGSPB_USAGERESPONSE: Message = Message { name: "settingspb.UsageResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_list: false, oneof: None },
+    Field { number: 2, name: "prefixes", json_name: "prefixes", kind: Kind::Message(&SETTINGSPB_PREFIXUSAGE), is_list: true, oneof: None },
+] };
+/// `settingspb.PrefixUsage`
+pub static SETTINGSPB_PREFIXUSAGE: Message = Message { name: "settingspb.PrefixUsage", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 2, name: "bytes", json_name: "bytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 3, name: "keys", json_name: "keys", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 4, name: "max_bytes", json_name: "maxBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 5, name: "max_keys", json_name: "maxKeys", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 6, name: "is_pending", json_name: "isPending", kind: Kind::Bool, is_list: false, oneof: None },
+] };
 /// `grpc.health.v1.HealthCheckRequest`
 pub static GRPC_HEALTH_V1_HEALTHCHECKREQUEST: Message = Message { name: "grpc.health.v1.HealthCheckRequest", fields: &[
     Field { number: 1, name: "service", json_name: "service", kind: Kind::Text, is_list: false, oneof: None },
@@ -1117,6 +1135,7 @@ pub static METHODS: &[Method] = &[
     Method { path: "/journalpb.Lineage/Get", request: &JOURNALPB_LINEAGEREQUEST, response: &JOURNALPB_LINEAGERESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/settingspb.Settings/Get", request: &SETTINGSPB_GETREQUEST, response: &SETTINGSPB_GETRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/settingspb.Settings/Change", request: &SETTINGSPB_CHANGEREQUEST, response: &SETTINGSPB_CHANGERESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/settingspb.Quotas/Usage", request: &SETTINGSPB_USAGEREQUEST, response: &SETTINGSPB_USAGERESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Check", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/List", request: &GRPC_HEALTH_V1_HEALTHLISTREQUEST, response: &GRPC_HEALTH_V1_HEALTHLISTRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Watch", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: true },

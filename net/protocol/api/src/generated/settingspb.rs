@@ -101,6 +101,38 @@ pub struct ChangeResponse {
     #[prost(message, optional, tag = "2")]
     pub cluster: ::core::option::Option<ClusterSettings>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {
+    /// Respond from this member's state, which needs no quorum and may be stale.
+    #[prost(bool, tag = "1")]
+    pub serializable: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// Sorted by prefix.
+    #[prost(message, repeated, tag = "2")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixUsage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixUsage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The current keys and their uncompressed values, plus 128 bytes for each key.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// 0 means no limit.
+    #[prost(uint64, tag = "4")]
+    pub max_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub max_keys: u64,
+    /// The limits are not in force yet, or the existing keys are still being counted.
+    #[prost(bool, tag = "6")]
+    pub is_pending: bool,
+}
 /// Method paths of `settingspb.Settings`.
 pub mod settings_methods {
     /// `/settingspb.Settings/Get`
@@ -122,6 +154,27 @@ pub mod settings_methods {
             match path {
                 "/settingspb.Settings/Get" => Some(Method::Get),
                 "/settingspb.Settings/Change" => Some(Method::Change),
+                _ => None,
+            }
+        }
+    }
+}
+/// Method paths of `settingspb.Quotas`.
+pub mod quotas_methods {
+    /// `/settingspb.Quotas/Usage`
+    pub const USAGE: &str = "/settingspb.Quotas/Usage";
+    /// A method of the service.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Method {
+        /// `/settingspb.Quotas/Usage`
+        Usage,
+    }
+    impl Method {
+        /// The method with this path.
+        #[must_use]
+        pub fn from_path(path: &str) -> Option<Self> {
+            match path {
+                "/settingspb.Quotas/Usage" => Some(Method::Usage),
                 _ => None,
             }
         }

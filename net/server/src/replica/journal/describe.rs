@@ -43,6 +43,7 @@ fn effect(body: &Body<'_>) -> Option<Effect> {
         Body::Put(_) | Body::DeleteRange(_) | Body::Txn(_) => None,
         // A restored cluster has its own members, version and alarms.
         Body::MemberAttributes(_)
+        | Body::Quota(_)
         | Body::ClusterVersion(_)
         | Body::LeaseCheckpoints(_)
         | Body::Downgrade(_)

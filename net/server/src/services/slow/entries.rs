@@ -50,6 +50,7 @@ fn body(body: &Body<'_>, to: &mut String) {
         Body::LeaseRevoke(request) => {
             let _ = write!(to, "lease_revoke:<id:{}> ", lease_to_hex(request.id));
         }
+        Body::Quota(_) => to.push_str("prefix_quota"),
         Body::Auth(_) => to.push_str("auth"),
         Body::Alarm(_) => to.push_str("alarm"),
         Body::Settings(_) => to.push_str("settings_set"),

@@ -84,6 +84,20 @@ pub(super) async fn apply(
                 max_keys = (max_keys + max_keys.div_ceil(8)).min(MAX_BATCH_KEYS);
                 settle(batch, response, outcome)?
             }
+            Err(status) if exceeds_quota(&status) => {
+                batch
+                    .into_iter()
+                    .rev()
+                    .for_each(|step| queue.push_front(step));
+                if !free_space_first(queue.make_contiguous()) {
+                    let advice = "raise the limit with `reevectl quota set`, and resume the undo";
+                    return Err(Failure::error(format!(
+                        "{}; {advice}",
+                        Failure::from(status).text
+                    )));
+                }
+                Vec::new()
+            }
             // Halving finds the server's limit, or the key that it rejects.
             Err(_) if batch.len() > 1 => {
                 max_keys = batch.len() / 2;
@@ -158,7 +172,23 @@ async fn find_lost_write(
 
 /// Whether a transaction with fewer or other keys may succeed.
 fn is_caused_by_keys(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied || is_lease_missing(status) || exceeds_limit(status)
+    status.code() == Code::PermissionDenied
+        || is_lease_missing(status)
+        || exceeds_limit(status)
+        || exceeds_quota(status)
+}
+
+fn exceeds_quota(status: &Status) -> bool {
+    status.message().starts_with(reeve_api::quota::EXCEEDED)
+}
+
+/// Moves the steps that free space to the front, so that a full prefix can return to any state that fits in its quota. Kubernetes'
+/// objects keep their order, on which their safety depends. Returns whether a step has moved.
+fn free_space_first(steps: &mut [Step]) -> bool {
+    let stays = |step: &Step| !step.frees_space || step.needs_own_revision;
+    let was_sorted = steps.is_sorted_by_key(stays);
+    steps.sort_by_key(stays);
+    !was_sorted
 }
 
 fn is_lease_missing(status: &Status) -> bool {

@@ -204,6 +204,8 @@ impl Plan {
             return Ok(());
         }
 
+        let length = |kv: &KeyValue| kv.value.len();
+        step.frees_space = step.earlier.as_deref().map(length) < current.map(length);
         let object = |kv: &KeyValue| Object::parse(&kv.key, &kv.value).map(Box::new);
         step.restored = step.earlier.as_deref().and_then(object);
         step.current = current.and_then(object);

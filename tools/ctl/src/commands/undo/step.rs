@@ -34,6 +34,8 @@ pub(super) struct Step {
     pub(super) replaced: String,
     /// `None` deletes the key.
     pub(super) earlier: Option<Box<KeyValue>>,
+    /// The step deletes the key or shortens its value.
+    pub(super) frees_space: bool,
     /// The key is restored without its lease, which has ended.
     pub(super) is_detached: bool,
     /// A Kubernetes watch resumes after a revision, so it would miss the other keys of a shared one.

@@ -41,6 +41,11 @@ export function explain(error: unknown): string {
     });
   }
 
+  // The message contains a prefix, which could match any pattern.
+  const [, quota] = /^etcdserver: prefix quota exceeded: (.*)/.exec(error.message) ?? [];
+  if (quota)
+    return t('A quota is used up: {quota}. Delete keys, or ask an administrator to raise it.', { quota: visible(quota) });
+
   const known = BY_MESSAGE.find(([pattern]) => pattern.test(error.message));
   if (known) return t(known[1]);
   if (error.needsLogin) return t('Your session has ended. Sign in, and then try again.');

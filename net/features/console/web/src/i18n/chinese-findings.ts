@@ -111,6 +111,7 @@ export const chineseFindings: Record<string, string> = {
   'permanent-limit': '集群设置中有客户端限制：{limit}',
   'permanent-limits': '永久客户端限制数：{count}',
   'peer-port-open': '{names} 的对等端口绕过了认证：任何能访问它的主机都可以充当成员',
+  'prefix-quota': '前缀 {prefix} 已使用其配额的 {percent} %',
   'promote-learner': '请用 `reevectl member promote` 将其提升为投票成员。',
   'protect-peer-port': '请在所有成员上设置 --peer-secret-file，或使用 https 并设置 --peer-trusted-ca-file。',
   'protect-v2-keys':
@@ -118,6 +119,7 @@ export const chineseFindings: Record<string, string> = {
   'quorum-at-risk': '{all} 个投票成员中有 {reachable} 个可访问：再有一个故障就会失去法定人数',
   'quorum-lost': '{all} 个投票成员中有 {reachable} 个可访问：写入需要 {needed} 个成员的法定人数',
   'raise-learner-limit': '如果这些学习者是常驻的，请使用 --max-learners={limit} 逐个重启成员。',
+  'raise-prefix-quota': '会超出配额的写入将失败。请删除该前缀下的一些键，或用 `reevectl quota set` 调高上限。',
   'raise-rank': '每次写入都要等待这次往返。除非客户端靠近 {name}，否则请用 --leader-rank={rank} 重启它。',
   rank: '{name} 为 {rank}',
   ranks: '领导者优先级：{ranks}',

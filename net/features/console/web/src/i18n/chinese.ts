@@ -8,6 +8,8 @@ export const chinese = {
   'A lease deletes its keys when it expires.': '租约到期时会删除其关联的键。',
   'A limit applies to this console. An administrator can lift it under Clients. ({reason})':
     '此控制台受到了限制。管理员可在“客户端”页面解除。（{reason}）',
+  'A quota is used up: {quota}. Delete keys, or ask an administrator to raise it.':
+    '配额已用尽：{quota}。请删除一些键，或请管理员调高配额。',
   Access: '权限',
   Address: '地址',
   Age: '时长',
@@ -222,6 +224,7 @@ export const chinese = {
   'Puts and deletes appear here as they happen.': '写入和删除会实时显示在这里。',
   Puts: '写入',
   'Queueing time': '排队时间',
+  Quotas: '配额',
   'Raft term': 'Raft 任期',
   'Range end': '范围终点',
   Range: '范围',
@@ -298,6 +301,7 @@ export const chinese = {
   'Sort by': '排序方式',
   Space: '空间',
   State: '状态',
+  'Still counting': '仍在统计',
   Stop: '停止',
   'Stopped.': '已停止。',
   'Stopped. A request that had already reached the cluster may still take effect.': '已停止。已经到达集群的请求仍可能生效。',

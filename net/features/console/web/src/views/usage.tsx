@@ -13,6 +13,7 @@ import { useStore } from '../ui/store';
 import type { Bytes } from '../values/bytes';
 import { useActivity } from './activity';
 import { WatchBadge } from './live';
+import { Quotas } from './quotas';
 
 const SHOWN_GROUPS = 20;
 
@@ -183,6 +184,7 @@ export function UsageView({ params: { prefix = '', sort } }: { params: Params })
         <Button icon="refresh" label={t('Refresh')} onClick={refresh} />
         <Button icon="key" label={t('Browse keys')} href={link('keys', { prefix })} />
       </PageHeader>
+      <Quotas prefix={prefix} />
       <div class="columns" key={prefix}>
         <Space key={useStore(generation)} prefix={prefix} measure={sort === 'keys' ? sort : 'bytes'} />
         <Writes prefix={prefix} />

@@ -74,7 +74,7 @@ impl SequencerHandle {
             adjust_gauge(Gauge::ProposalsPending, -1);
             let has_failed = !matches!(
                 reply,
-                Ok(_) | Err(Failure::Refused(_) | Failure::StampRefused)
+                Ok(_) | Err(Failure::Refused(_) | Failure::OverQuota(_) | Failure::StampRefused)
             );
             count(Count::ProposalsFailed, u64::from(has_failed));
 

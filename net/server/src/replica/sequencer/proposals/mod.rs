@@ -1,6 +1,7 @@
 //! The reactors' commands, from their submission to their result. A command may wait in the scheduler for its share of the Raft
 //! log, or be parked until a leader can accept it.
 
+mod over_quota;
 mod parked;
 mod undelivered;
 
@@ -13,6 +14,7 @@ use crate::metrics::{DurationHistogram, PutTracePoint, TimedDisk, observe, recor
 use crate::replica::failure::Failure;
 use crate::replica::published::Published;
 use parked::ParkedProposals;
+use reeve_engine::command::Refusal;
 use reeve_node::{Node, ProposalRefusal, Turn};
 use reeve_raft::ProposeError;
 use std::sync::Arc;
@@ -202,7 +204,12 @@ impl Proposals {
             self.parked.applied(sequence);
             let queue_time = self.scheduler.complete(sequence, now);
 
-            let (reply, _memory) = undelivered::reply(result.outcome);
+            let (reply, _memory) = match (result.outcome, result.exceeded_quota) {
+                (Err(Refusal::OverQuota { unit, .. }), Some(quota)) => {
+                    (Err(over_quota::failure(&quota, unit)), None)
+                }
+                (outcome, _) => undelivered::reply(outcome),
+            };
             reactors.queue_reply(SlotReply {
                 sequence,
                 reply,
