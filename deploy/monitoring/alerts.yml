@@ -50,8 +50,11 @@ groups:
           summary: "The {{ $labels.alarm_type }} alarm is active for member {{ $labels.server_id }}."
           runbook: docs/operating/alerts.md
 
+      # While the current keys take at most 80% of the quota, compaction is the remedy, and the alerts on history apply instead.
       - alert: ReeveSpaceRunsOut
-        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.8
+        expr: >
+          etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.8
+          unless reeve_space_current_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) <= 0.8
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -59,11 +62,40 @@ groups:
           runbook: docs/operating/maintenance.md#space-quota
 
       - alert: ReeveSpaceNearlyUsedUp
-        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.9
+        expr: >
+          etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.9
+          unless reeve_space_current_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) <= 0.8
+          unless (reeve_space_current_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) <= 0.9
+            and on (job, instance) reeve_setting_info{job="reeve", name="compact-by-space", value="true"})
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. Delete keys and compact, or raise the quota."
+          runbook: docs/operating/maintenance.md#space-quota
+
+      - alert: ReeveHistoryTakesSpace
+        expr: >
+          etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.8
+          and reeve_space_current_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) <= 0.8
+          and on (job, instance) reeve_setting_info{job="reeve", name="compact-by-space", value="false"}
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota because of its history. Run reevectl setting set compact-by-space true, which discards the oldest history, or raise the quota."
+          runbook: docs/operating/maintenance.md#space-quota
+
+      # Kubernetes compacts every five minutes, so a store that lasts longer may never fill.
+      - alert: ReeveHistoryFillsQuota
+        expr: >
+          (etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) > 0.9
+            or reeve_space_until_full_seconds{job="reeve"} < 300
+            and reeve_space_history_bytes{job="reeve"} > reeve_space_current_bytes{job="reeve"} / 3)
+          and reeve_space_current_bytes{job="reeve"} / (etcd_server_quota_backend_bytes{job="reeve"} > 0) <= 0.8
+          and on (job, instance) reeve_setting_info{job="reeve", name="compact-by-space", value="false"}
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "History is about to fill the quota of {{ $labels.instance }}. Run reevectl setting set compact-by-space true, which discards the oldest history, or raise the quota."
           runbook: docs/operating/maintenance.md#space-quota
 
       # All members report the same usage.
@@ -147,10 +179,11 @@ groups:
         expr: >
           ((etcd_server_quota_backend_bytes{job="reeve"} > 0) - etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"})
           / (deriv(etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve"}[6h]) > 0) < 14 * 86400
-          and reeve_history_revisions{job="reeve"} > 2 * etcd_debugging_mvcc_keys_total{job="reeve"}
+          and deriv(reeve_space_history_bytes{job="reeve"}[6h]) > deriv(reeve_space_current_bytes{job="reeve"}[6h]) / 3
+          and on (job, instance) reeve_setting_info{job="reeve", name="compact-by-space", value="false"}
           and changes(etcd_debugging_mvcc_compact_revision{job="reeve"}[6h]) == 0
         for: 2h
         labels: { severity: ticket }
         annotations:
-          summary: "The history of {{ $labels.instance }} is not compacted and will fill the quota in {{ $value | humanizeDuration }}. Set --auto-compaction-retention."
+          summary: "The history of {{ $labels.instance }} is not compacted and will fill the quota in {{ $value | humanizeDuration }}. Run reevectl setting set compact-by-space true, which discards the oldest history."
           runbook: docs/operating/maintenance.md#compaction

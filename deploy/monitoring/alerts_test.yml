@@ -136,33 +136,99 @@ tests:
     input_series:
       - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="growing"}', values: "97200x180" }
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="growing"}', values: "0+60x180" }
-      - { series: 'reeve_history_revisions{job="reeve", instance="growing"}', values: "100+60x180" }
-      - { series: 'etcd_debugging_mvcc_keys_total{job="reeve", instance="growing"}', values: "10x180" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="growing"}', values: "100+60x180" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="growing"}', values: "10x180" }
       - { series: 'etcd_debugging_mvcc_compact_revision{job="reeve", instance="growing"}', values: "0x180" }
+      - { series: 'reeve_setting_info{job="reeve", instance="growing", name="compact-by-space", value="false", source="flag"}', values: "1x180" }
       - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="compacted"}', values: "97200x180" }
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="compacted"}', values: "0+60x180" }
-      - { series: 'reeve_history_revisions{job="reeve", instance="compacted"}', values: "100+60x180" }
-      - { series: 'etcd_debugging_mvcc_keys_total{job="reeve", instance="compacted"}', values: "10x180" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="compacted"}', values: "100+60x180" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="compacted"}', values: "10x180" }
       - { series: 'etcd_debugging_mvcc_compact_revision{job="reeve", instance="compacted"}', values: "0x59 5x59 9x60" }
+      - { series: 'reeve_setting_info{job="reeve", instance="compacted", name="compact-by-space", value="false", source="flag"}', values: "1x180" }
       - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="new-keys"}', values: "97200x180" }
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="new-keys"}', values: "0+60x180" }
-      - { series: 'reeve_history_revisions{job="reeve", instance="new-keys"}', values: "100+60x180" }
-      - { series: 'etcd_debugging_mvcc_keys_total{job="reeve", instance="new-keys"}', values: "100+60x180" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="new-keys"}', values: "0x180" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="new-keys"}', values: "100+60x180" }
       - { series: 'etcd_debugging_mvcc_compact_revision{job="reeve", instance="new-keys"}', values: "0x180" }
+      - { series: 'reeve_setting_info{job="reeve", instance="new-keys", name="compact-by-space", value="false", source="flag"}', values: "1x180" }
       - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="large-quota"}', values: "9000000x180" }
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="large-quota"}', values: "0+60x180" }
-      - { series: 'reeve_history_revisions{job="reeve", instance="large-quota"}', values: "100+60x180" }
-      - { series: 'etcd_debugging_mvcc_keys_total{job="reeve", instance="large-quota"}', values: "10x180" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="large-quota"}', values: "100+60x180" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="large-quota"}', values: "10x180" }
       - { series: 'etcd_debugging_mvcc_compact_revision{job="reeve", instance="large-quota"}', values: "0x180" }
+      - { series: 'reeve_setting_info{job="reeve", instance="large-quota", name="compact-by-space", value="false", source="flag"}', values: "1x180" }
       - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="no-quota"}', values: "-1x180" }
       - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="no-quota"}', values: "0+60x180" }
-      - { series: 'reeve_history_revisions{job="reeve", instance="no-quota"}', values: "100+60x180" }
-      - { series: 'etcd_debugging_mvcc_keys_total{job="reeve", instance="no-quota"}', values: "10x180" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="no-quota"}', values: "100+60x180" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="no-quota"}', values: "10x180" }
       - { series: 'etcd_debugging_mvcc_compact_revision{job="reeve", instance="no-quota"}', values: "0x180" }
+      - { series: 'reeve_setting_info{job="reeve", instance="no-quota", name="compact-by-space", value="false", source="flag"}', values: "1x180" }
     alert_rule_test:
       - { alertname: ReeveHistoryOnlyGrows, eval_time: 90m, exp_alerts: [] }
       - alertname: ReeveHistoryOnlyGrows
         eval_time: 3h
         exp_alerts:
           - exp_labels: { severity: ticket, job: reeve, instance: growing }
-            exp_annotations: { summary: "The history of growing is not compacted and will fill the quota in 1d 0h 0m 0s. Set --auto-compaction-retention.", runbook: "docs/operating/maintenance.md#compaction" }
+            exp_annotations: { summary: "The history of growing is not compacted and will fill the quota in 1d 0h 0m 0s. Run reevectl setting set compact-by-space true, which discards the oldest history.", runbook: "docs/operating/maintenance.md#compaction" }
+
+  - name: what takes the space, and compaction by space, decide between the alerts
+    interval: 1m
+    input_series:
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="history"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="history"}', values: "95x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="history"}', values: "10x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="history"}', values: "85x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="history", name="compact-by-space", value="false", source="flag"}', values: "1x20" }
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="fast"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="fast"}', values: "50x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="fast"}', values: "10x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="fast"}', values: "40x20" }
+      - { series: 'reeve_space_until_full_seconds{job="reeve", instance="fast"}', values: "200x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="fast", name="compact-by-space", value="false", source="flag"}', values: "1x20" }
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="keys"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="keys"}', values: "95x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="keys"}', values: "93x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="keys"}', values: "2x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="keys", name="compact-by-space", value="false", source="flag"}', values: "1x20" }
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="by-space"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="by-space"}', values: "92x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="by-space"}', values: "70x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="by-space"}', values: "22x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="by-space", name="compact-by-space", value="true", source="flag"}', values: "1x20" }
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="by-space-keys"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="by-space-keys"}', values: "95x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="by-space-keys"}', values: "85x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="by-space-keys"}', values: "10x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="by-space-keys", name="compact-by-space", value="true", source="flag"}', values: "1x20" }
+      - { series: 'etcd_server_quota_backend_bytes{job="reeve", instance="bulk-load"}', values: "100x20" }
+      - { series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="reeve", instance="bulk-load"}', values: "51x20" }
+      - { series: 'reeve_space_current_bytes{job="reeve", instance="bulk-load"}', values: "50x20" }
+      - { series: 'reeve_space_history_bytes{job="reeve", instance="bulk-load"}', values: "1x20" }
+      - { series: 'reeve_space_until_full_seconds{job="reeve", instance="bulk-load"}', values: "200x20" }
+      - { series: 'reeve_setting_info{job="reeve", instance="bulk-load", name="compact-by-space", value="false", source="flag"}', values: "1x20" }
+    alert_rule_test:
+      - alertname: ReeveSpaceRunsOut
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: reeve, instance: keys }
+            exp_annotations: { summary: "keys uses 95% of its quota. At 100%, writes that add data are rejected.", runbook: "docs/operating/maintenance.md#space-quota" }
+          - exp_labels: { severity: ticket, job: reeve, instance: by-space-keys }
+            exp_annotations: { summary: "by-space-keys uses 95% of its quota. At 100%, writes that add data are rejected.", runbook: "docs/operating/maintenance.md#space-quota" }
+      - alertname: ReeveSpaceNearlyUsedUp
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: page, job: reeve, instance: keys }
+            exp_annotations: { summary: "keys uses 95% of its quota. Delete keys and compact, or raise the quota.", runbook: "docs/operating/maintenance.md#space-quota" }
+      - alertname: ReeveHistoryTakesSpace
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: ticket, job: reeve, instance: history }
+            exp_annotations: { summary: "history uses 95% of its quota because of its history. Run reevectl setting set compact-by-space true, which discards the oldest history, or raise the quota.", runbook: "docs/operating/maintenance.md#space-quota" }
+      - alertname: ReeveHistoryFillsQuota
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: page, job: reeve, instance: history }
+            exp_annotations: { summary: "History is about to fill the quota of history. Run reevectl setting set compact-by-space true, which discards the oldest history, or raise the quota.", runbook: "docs/operating/maintenance.md#space-quota" }
+          - exp_labels: { severity: page, job: reeve, instance: fast }
+            exp_annotations: { summary: "History is about to fill the quota of fast. Run reevectl setting set compact-by-space true, which discards the oldest history, or raise the quota.", runbook: "docs/operating/maintenance.md#space-quota" }

@@ -43,6 +43,7 @@ mod sorted_revisions;
 mod space_estimate;
 mod spine;
 mod state;
+mod stored_changes;
 mod superseded_set;
 mod txn;
 mod walk;
@@ -82,6 +83,7 @@ pub use sort_candidate::sort_bytes;
 pub use sorted::SortMemory;
 pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
 pub use state::{NEVER_COMPACTED, State};
+pub use stored_changes::{StoredChange, StoredChangesTask};
 pub use txn::{BranchTask, FlatOperation, OperationResult, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 

@@ -95,6 +95,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         Command::Export(options) => export::export(context, &options).await,
         Command::Import(options) => import::import(context, &options).await,
         Command::Du(options) => usage::usage(context, &options).await,
+        Command::Space => crate::doctor::space(context).await,
         Command::Client { command } => client_admin::run(context, command).await,
         Command::LogLevel(options) => client_admin::set_log_level(context, &options).await,
         Command::Top(options) if options.clients => {

@@ -4,12 +4,14 @@ mod bundle;
 mod certificates;
 mod http;
 mod limits;
+mod space;
 mod survey;
 mod watchers;
 
 pub(crate) use certificates::own as own_certificates;
 pub(crate) use http::Http;
 pub(crate) use reeve_doctor::metrics::value as metric;
+pub(crate) use space::space;
 pub(crate) use survey::read_pages;
 
 use crate::client::{Client, login_failure};
@@ -183,6 +185,18 @@ fn report(
         text.line(format!("Cluster identity in backups: {identity:016x}"));
     }
 
+    write_findings(findings, paint, &mut text);
+    let is_healthy = findings
+        .iter()
+        .all(|finding| finding.severity == Severity::Note);
+    if is_healthy {
+        let all_clear = paint.paint(Colour::Green, "No problems found.");
+        text.line(all_clear);
+    }
+    text
+}
+
+fn write_findings(findings: &[Finding], paint: Paint, text: &mut Text) {
     for finding in findings {
         let (colour, severity) = match finding.severity {
             Severity::Problem => (Colour::Red, "problem"),
@@ -195,14 +209,6 @@ fn report(
             text.line(format!("        {}", finding.advice.english));
         }
     }
-    let is_healthy = findings
-        .iter()
-        .all(|finding| finding.severity == Severity::Note);
-    if is_healthy {
-        let all_clear = paint.paint(Colour::Green, "No problems found.");
-        text.line(all_clear);
-    }
-    text
 }
 
 fn json(cluster_state: &ClusterState, identity: Option<u64>, findings: &[Finding]) -> String {

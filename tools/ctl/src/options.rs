@@ -24,7 +24,7 @@ pub(crate) use setting::SettingCommand;
 pub(crate) use usage::{suggest_commands, usage_error};
 
 pub(crate) use added::{
-    Console, Copy, Doctor, Export, Grouping, Import, Replace, SurplusKeys, Top,
+    Console, Copy, Doctor, Du, Export, Grouping, Import, Replace, SurplusKeys, Top,
 };
 pub(crate) use arguments::{
     AlarmCommand, AuthCommand, Check, CheckCommand, Command, Delete, DowngradeCommand,

@@ -17,6 +17,7 @@ mod superseded;
 mod sweep;
 
 pub(crate) use dead_rows::DeadRowLookup;
+pub(super) use superseded::change_bytes;
 
 use super::revision::Revision;
 use super::state::{CompactionProgress, State};

@@ -455,7 +455,7 @@ fn estimate_previous(
 }
 
 /// Approximate bytes of a change's row and of the pieces of its value.
-fn change_bytes(revision: Revision, record: Record<'_>) -> u64 {
+pub(in crate::mvcc) fn change_bytes(revision: Revision, record: Record<'_>) -> u64 {
     let row = Some(record.inline()).filter(|row| RevisionRow::may_have_pieces(row));
     let joined_length = row.and_then(|row| RevisionRow::decode(revision, row)?.joined_length());
     let stored = joined_length.unwrap_or(0) as u64;

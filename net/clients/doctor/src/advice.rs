@@ -2,13 +2,12 @@
 
 use super::certificates::Certificate;
 use super::finding::{Finding, Severity};
-use super::state::{ClusterState, Member};
-use super::{availability, history, latency, links, metrics, space, watchers};
+use super::state::{ClusterState, Member, unix_time};
+use super::{availability, latency, links, metrics, space, watchers};
 use crate::phrase::{Phrase, phrase};
 use reeve_api::etcdserverpb as pb;
 use reeve_client::escape_controls;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A member that lags by this many entries gets a warning.
 const MAX_LAG_ENTRIES: u64 = 5_000;
@@ -18,28 +17,22 @@ const MAX_CLOCK_SKEW: f64 = 2.0;
 
 const DAY: i64 = 86_400;
 
-/// History that will fill the quota within this time gets a warning instead of a note.
-const QUOTA_WARNING_SECONDS: f64 = (30 * DAY) as f64;
-
 /// All findings, the most severe first.
 #[must_use]
 pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |elapsed| {
-        i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
-    });
+    let now = unix_time();
     let mut found = Findings(Vec::new());
     found.0.extend(super::origin::findings(cluster));
     found.0.extend(availability::findings(cluster));
     found.0.extend(links::findings(cluster));
     found.0.extend(super::ranks::findings(cluster));
-    found.0.extend(space::alarms(cluster));
+    found.0.extend(space::other_alarms(cluster));
+    found.0.extend(space::findings(cluster));
     for member in &cluster.members {
         found.check_member(cluster, member);
         let owner = member.display_name();
         found.check_certificates(&owner, &member.certificates, now);
         found.check_certificates(&owner, &certificates_in_metrics(cluster, member), now);
-        found.check_history(cluster, member, now);
     }
     found.check_certificates("--cert or --cacert", &cluster.own_certificates, now);
     found.0.extend(super::learners::full_limit(cluster));
@@ -52,6 +45,10 @@ pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
     found.check_clocks(cluster);
     found.0.extend(super::revision::finding(cluster));
     found.0.extend(super::backup::finding(cluster, now as f64));
+    found
+        .0
+        .extend(super::overtaken::findings(cluster, now as f64));
+    found.0.extend(super::settings::findings(cluster));
     found.0.sort_by_key(|finding| finding.severity);
     found.0
 }
@@ -115,11 +112,11 @@ impl Findings {
         if member.is_learner && !is_catching_up {
             self.0.push(super::learners::role(cluster, member));
         }
-        self.0.extend(space::usage(cluster, member, status));
+        self.0.extend(space::file(member, status));
         self.0.extend(latency::slow_disk(member));
         self.0.extend(super::paging::findings(member));
         self.0.extend(latency::elections(member));
-        self.0.extend(watchers::finding(member));
+        self.0.extend(watchers::findings(member));
         if let Some((_, Err(error))) = member
             .http_responses
             .iter()
@@ -159,42 +156,6 @@ impl Findings {
             );
             self.add(Severity::Problem, text, advice);
         }
-    }
-
-    fn check_history(&mut self, cluster: &ClusterState, member: &Member, now: i64) {
-        let (Ok(status), Some(text)) = (&member.status, member.metrics()) else {
-            return;
-        };
-        let now = now as f64 + member.clock_offset_seconds.unwrap_or(0.0);
-        let Some(growth) = history::growth(text, status.db_size_in_use as f64, now) else {
-            return;
-        };
-        let (name, revisions) = (member.display_name(), growth.revisions);
-        let mut text = phrase!(
-            "history-not-compacted",
-            "the history of {name} is not compacted and has {revisions} revisions",
-            name = name,
-            revisions = format!("{revisions:.0}")
-        );
-        let mut severity = Severity::Note;
-        let free_bytes = status.db_size_quota as f64 - status.db_size_in_use as f64;
-        if free_bytes > 0.0 && growth.bytes_per_second > 0.0 {
-            let seconds = free_bytes / growth.bytes_per_second;
-            text = phrase!(
-                "history-fills-quota",
-                "{history}; at the write rate since its start, the quota is full in {time}",
-                history = text,
-                time = history::roughly(seconds)
-            );
-            if seconds < QUOTA_WARNING_SECONDS {
-                severity = Severity::Warning;
-            }
-        }
-        let advice = phrase!(
-            "compact-regularly",
-            "Set --auto-compaction-retention=1h on all members, or run `reevectl compaction` regularly."
-        );
-        self.add(severity, text, availability::after_quorum(cluster, advice));
     }
 
     fn check_certificates(&mut self, owner: &str, certificates: &[Certificate], now: i64) {

@@ -134,51 +134,6 @@ fn lose(cluster: &mut ClusterState, index: usize) {
     };
 }
 
-#[test]
-fn the_advice_for_nospace_depends_on_what_takes_the_space() {
-    let nospace = |member_id, percent: i64, lines: &str| {
-        report([lines, "", ""], |cluster| {
-            status(cluster, 0).db_size_in_use = percent * 10;
-            let alarm = pb::AlarmType::Nospace.into();
-            cluster.alarms.push(pb::AlarmMember { member_id, alarm });
-        })
-    };
-    let store = |keys: u64| {
-        format!(
-            "reeve_server_out_of_space 1\netcd_debugging_mvcc_current_revision 2000\n\
-             etcd_debugging_mvcc_compact_revision -1\netcd_debugging_mvcc_keys_total {keys}"
-        )
-    };
-
-    let present = [
-        "are history (revisions: 2000, keys: 1)",
-        "--physical 2000`",
-        "clears by itself",
-    ];
-    assert_says(&nospace(1, 100, &store(1)), &present, &["elete", "disarm"]);
-    let present = ["--physical 2000`", "delete keys and compact"];
-    assert_says(
-        &nospace(1, 100, &store(1999)),
-        &present,
-        &["are history", "disarm"],
-    );
-    assert_says(
-        &nospace(1, 10, &store(1)),
-        &["Its disk is full"],
-        &["compact", "disarm"],
-    );
-    assert_says(
-        &nospace(1, 10, ""),
-        &["then run `reevectl alarm disarm`"],
-        &["compact"],
-    );
-    assert_says(
-        &nospace(u64::MAX, 10, ""),
-        &["Finish going back"],
-        &["compact"],
-    );
-}
-
 /// The metrics of a member with these numbers of fsyncs above 0, 32, 64 and 256 ms in the last minute, and a bad past.
 fn fsyncs(counts: [u64; 4]) -> String {
     let bounds = ["0", "0.032", "0.064", "0.256"].iter().zip(counts);
@@ -213,7 +168,7 @@ fn a_disk_is_judged_by_its_last_minute() {
 fn elections_are_judged_by_the_last_minute() {
     let total = format!(
         "etcd_server_leader_changes_seen_total 50\nprocess_start_time_seconds {}",
-        now() - 600
+        unix_time() - 600
     );
     let judge = |recent: &str| report([&format!("{total}\n{recent}"), "", ""], |_| ());
     assert_eq!(judge("reeve_recent_leader_changes 2"), "");
@@ -379,16 +334,9 @@ fn each_fault_has_a_finding() {
     assert!(slow.1.contains("up to 512 ms"), "{slow:?}");
 }
 
-fn now() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_secs()
-}
-
 #[test]
 fn a_certificate_that_only_the_metrics_show_is_reported_once() {
-    let expiry = now() + 3 * 86_400 + 3600;
+    let expiry = unix_time() + 3 * 86_400 + 3600;
     let text = ["peer-cert-file", "peer-client-cert-file"].map(|flag| {
         format!("reeve_certificate_expiration_timestamp_seconds{{flag=\"{flag}\"}} {expiry}\n")
     });
@@ -397,47 +345,6 @@ fn a_certificate_that_only_the_metrics_show_is_reported_once() {
     });
     let expected = "a certificate of m2 expires in 3 days: --peer-cert-file";
     assert_eq!(found, (Severity::Problem, expected.to_owned()));
-}
-
-/// The findings for a member that has run for a day and uses 1 % of its quota for 100,000 revisions.
-fn history_findings(
-    keys: u64,
-    writes: u64,
-    hours_since_compaction: Option<u64>,
-) -> Vec<(Severity, String)> {
-    let (compacted, last) =
-        hours_since_compaction.map_or((0, 0), |hours| (500_000, now() - hours * 3600));
-    let text = format!(
-        "etcd_debugging_mvcc_current_revision {}\netcd_debugging_mvcc_compact_revision {compacted}\n\
-             etcd_debugging_mvcc_keys_total {keys}\netcd_debugging_mvcc_db_compaction_last {last}\n\
-             etcd_server_apply_duration_seconds_count{{op=\"Txn\",success=\"true\"}} {writes}\n\
-             etcd_server_apply_duration_seconds_count{{op=\"LeaseGrant\",success=\"true\"}} 999999\n\
-             process_start_time_seconds {}\nreeve_version 1",
-        compacted + 100_000,
-        now() - 86_400,
-    );
-    findings_after(|cluster| cluster.members[1].http_responses = vec![("metrics", Ok(text))])
-}
-
-#[test]
-fn history_that_only_grows_is_reported_with_the_time_until_the_quota() {
-    let finding = |severity, time: &str| {
-        let text = "the history of m2 is not compacted and has 100000 revisions";
-        let estimate = "; at the write rate since its start, the quota is full in ";
-        let estimate = if time.is_empty() { "" } else { estimate };
-        [(severity, format!("{text}{estimate}{time}"))]
-    };
-    assert_eq!(
-        history_findings(10, 100_000, None),
-        finding(Severity::Note, "about 99 days")
-    );
-    assert_eq!(
-        history_findings(10, 500_000, Some(7)),
-        finding(Severity::Warning, "about 20 days")
-    );
-    assert_eq!(history_findings(10, 0, None), finding(Severity::Note, ""));
-    assert_eq!(history_findings(10, 500_000, Some(1)), []);
-    assert_eq!(history_findings(90_000, 100_000, None), []);
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use crate::finding::{Finding, Severity};
 use crate::metrics;
 use crate::phrase::phrase;
-use crate::state::ClusterState;
+use crate::state::{ClusterState, unix_time};
+use crate::watchers::lagging_backups;
 
 /// The threshold of the `ReeveBackupIsStale` alert, in seconds.
 const MAX_AGE: f64 = 60.0;
@@ -11,8 +12,34 @@ const MAX_AGE: f64 = 60.0;
 /// After this many seconds, the archiver was probably stopped on purpose. The alert ends then too.
 const ABANDONED_AGE: f64 = 86_400.0;
 
-/// `now` is in seconds since the Unix epoch.
-pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
+/// A healthy archiver reports at least this often, in seconds.
+const REPORT_INTERVAL: f64 = 20.0;
+
+/// The state of the continuous backup.
+pub(crate) enum Archiver {
+    Current,
+    Behind,
+}
+
+/// `None` if no continuous backup is known.
+pub(crate) fn archiver(cluster: &ClusterState) -> Option<Archiver> {
+    if cluster
+        .members
+        .iter()
+        .any(|member| lagging_backups(member) > 0)
+    {
+        return Some(Archiver::Behind);
+    }
+    let (_, age) = last_report(cluster, unix_time() as f64)?;
+    Some(if age > REPORT_INTERVAL {
+        Archiver::Behind
+    } else {
+        Archiver::Current
+    })
+}
+
+/// The latest time that an archiver has reported as stored, and its age.
+fn last_report(cluster: &ClusterState, now: f64) -> Option<(f64, f64)> {
     let reports = cluster.members.iter().filter_map(|member| {
         let time = metrics::value(member.metrics()?, "reeve_backup_archived_timestamp_seconds")?;
         (time > 0.0).then(|| {
@@ -22,7 +49,12 @@ pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
             )
         })
     });
-    let (time, age) = reports.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+    reports.min_by(|(_, one), (_, other)| one.total_cmp(other))
+}
+
+/// `now` is in seconds since the Unix epoch.
+pub(crate) fn finding(cluster: &ClusterState, now: f64) -> Option<Finding> {
+    let (time, age) = last_report(cluster, now)?;
     // An archiver reports one millisecond until it has stored a snapshot, and while the next one is overdue.
     let (severity, text) = if time < 1.0 {
         let text = phrase!(

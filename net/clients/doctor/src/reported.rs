@@ -24,6 +24,34 @@ pub const RECENT_ROUND_TRIP: &str = "reeve_recent_peer_round_trip_seconds";
 pub const RECENT_DISCONNECTIONS: &str = "reeve_recent_peer_disconnections";
 /// The watch streams that lag because of their clients.
 pub const LAGGING_STREAMS: &str = "reeve_lagging_watch_streams";
+/// Those of them that belong to a continuous backup.
+pub const LAGGING_BACKUPS: &str = "reeve_backup_lagging_watch_streams";
+/// When a compaction last overtook a watcher.
+pub const WATCHER_OVERTAKEN: &str = "reeve_watcher_overtaken_timestamp_seconds";
+/// When a compaction last overtook a continuous backup.
+pub const BACKUP_OVERTAKEN: &str = "reeve_backup_overtaken_timestamp_seconds";
+/// The revision of the store.
+pub(crate) const REVISION: &str = "etcd_debugging_mvcc_current_revision";
+/// The revision of the last compaction.
+pub(crate) const COMPACTED_REVISION: &str = "etcd_debugging_mvcc_compact_revision";
+/// The size of the current keys.
+pub const CURRENT_BYTES: &str = "reeve_space_current_bytes";
+/// The size of the history.
+pub const HISTORY_BYTES: &str = "reeve_space_history_bytes";
+/// The size of the compacted history that is still stored.
+pub const RECLAIMABLE_BYTES: &str = "reeve_space_reclaimable_bytes";
+/// How far back the history reaches.
+pub const HISTORY_AGE: &str = "reeve_space_history_age_seconds";
+/// The rate at which writes take space.
+pub const GROWTH: &str = "reeve_space_growth_bytes_per_second";
+/// The history that the retention keeps at that rate.
+pub const RETAINED_BYTES: &str = "reeve_space_retained_history_bytes";
+/// The time until the store is full at that rate.
+pub const UNTIL_FULL: &str = "reeve_space_until_full_seconds";
+/// The value and the source of each setting.
+pub const SETTINGS: &str = "reeve_setting_info";
+/// The flags that a setting overrides.
+pub const OVERRIDDEN_FLAGS: &str = "reeve_setting_overridden_flag_info";
 /// Whether the member has raised a NOSPACE alarm that clears by itself.
 pub const OUT_OF_SPACE: &str = "reeve_server_out_of_space";
 
@@ -45,6 +73,12 @@ pub fn needed_metrics(text: &str) -> String {
         RECENT_DISCONNECTIONS,
         LAGGING_STREAMS,
         OUT_OF_SPACE,
+        WATCHER_OVERTAKEN,
+        REVISION,
+        COMPACTED_REVISION,
+        "reeve_backup_",
+        "reeve_setting_",
+        "reeve_space_",
         "reeve_server_stalled",
         crate::ORIGIN_METRIC,
         "process_start_time_seconds",
@@ -54,7 +88,6 @@ pub fn needed_metrics(text: &str) -> String {
         NAMES
             .iter()
             .chain(&crate::CATCH_UP_METRICS)
-            .chain(&crate::history::HISTORY_METRICS)
             .chain(&crate::paging::METRICS)
             .chain(&crate::ranks::METRICS)
             .chain(&[crate::MAX_LEARNERS_METRIC, crate::limits::COUNT_METRIC])

@@ -1,33 +1,166 @@
-//! Reports alarms and the use of the quota, with the remedy for what takes the space.
+//! Reports alarms and the use of the quota. All members hold the same data, so the fullest store stands for all.
 
 use crate::availability::after_quorum;
 use crate::finding::{Finding, Severity};
-use crate::history::Contents;
 use crate::metrics;
 use crate::phrase::{Phrase, phrase};
+use crate::remedy::free_quota;
 use crate::reported::OUT_OF_SPACE;
 use crate::state::{ClusterState, Member};
+use crate::store::{FULL, NEARLY_FULL, Store};
 use reeve_api::etcdserverpb::{self as pb, AlarmType};
 use reeve_client::human_bytes;
 
 /// The member ID of the NOSPACE alarm that `reeveutl rollback --from` raises (`reeve_import::rollback::FREEZE_MEMBER_ID`).
 const FREEZE_MEMBER_ID: u64 = u64::MAX;
 
-/// The percentages of the quota that get a warning, and that are a problem.
-const NEARLY_FULL: i64 = 80;
-const FULL: i64 = 95;
+/// What ends a NOSPACE alarm.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Quota,
+    Disk,
+    /// The alarm is replicated, as all of etcd's are, and stays until it is disarmed.
+    Replicated,
+}
 
-pub(crate) fn alarms(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
-    cluster.alarms.iter().map(|raised| alarm(cluster, raised))
+fn cause(cluster: &ClusterState, id: u64) -> Cause {
+    let owner = cluster.members.iter().find(|member| member.id == id);
+    let is_automatic = |owner: &&Member| {
+        owner
+            .metrics()
+            .and_then(|text| metrics::value(text, OUT_OF_SPACE))
+            > Some(0.0)
+    };
+    match owner.filter(is_automatic).map(Store::of) {
+        None => Cause::Replicated,
+        Some(Some(store)) if store.percent_of(store.used) >= FULL => Cause::Quota,
+        Some(_) => Cause::Disk,
+    }
+}
+
+/// The findings on space: at most one for the quota, and one for full disks.
+#[must_use]
+pub fn findings(cluster: &ClusterState) -> Vec<Finding> {
+    let alarms = cluster.alarms.iter().filter(|alarm| is_out_of_space(alarm));
+    let ids = alarms.map(|alarm| alarm.member_id);
+    let (on_disk, others): (Vec<u64>, Vec<u64>) =
+        ids.partition(|id| cause(cluster, *id) == Cause::Disk);
+    let disk = (!on_disk.is_empty()).then(|| {
+        let advice = phrase!(
+            "free-file-system",
+            "Its disk is full, not its quota. Free space on the file system of its data directory or WAL. The alarm clears by itself."
+        );
+        Finding::new(Severity::Problem, refusal(cluster, &on_disk), advice)
+    });
+
+    let stores = cluster.members.iter().filter_map(Store::of);
+    let rated = stores.filter_map(|store| {
+        let is_alarmed =
+            others.contains(&store.member.id) && cause(cluster, store.member.id) == Cause::Quota;
+        let severity = store
+            .severity()
+            .or(is_alarmed.then_some(Severity::Problem))?;
+        Some((severity, store))
+    });
+    let fullest = rated.min_by_key(|(severity, store)| (*severity, u64::MAX - store.pressure()));
+    let quota = if others.is_empty() {
+        fullest.map(|(severity, store)| {
+            Finding::new(
+                severity,
+                store.describe(),
+                after_quorum(cluster, free_quota(cluster, &store)),
+            )
+        })
+    } else {
+        Some(full_store(
+            cluster,
+            &others,
+            fullest.map(|(_, store)| store),
+        ))
+    };
+    disk.into_iter().chain(quota).collect()
+}
+
+fn is_out_of_space(alarm: &pb::AlarmMember) -> bool {
+    alarm.alarm() == AlarmType::Nospace && alarm.member_id != FREEZE_MEMBER_ID
+}
+
+/// The finding for the NOSPACE alarms of the members with these IDs.
+fn full_store(cluster: &ClusterState, ids: &[u64], fullest: Option<Store<'_>>) -> Finding {
+    let refusal = refusal(cluster, ids);
+    let Some(store) = fullest.filter(|store| store.percent_of(store.used) >= NEARLY_FULL) else {
+        let advice = phrase!(
+            "check-disks-and-disarm",
+            "No quota is full. Check that the disks have free space, then run `reevectl alarm disarm`."
+        );
+        return Finding::new(Severity::Problem, refusal, after_quorum(cluster, advice));
+    };
+
+    let text = phrase!(
+        "store-full",
+        "{refusal}, because {usage}",
+        refusal = refusal,
+        usage = store.describe()
+    );
+    let advice = free_quota(cluster, &store);
+    let advice = if ids
+        .iter()
+        .any(|id| cause(cluster, *id) == Cause::Replicated)
+    {
+        phrase!(
+            "free-space-and-disarm",
+            "{advice} Then run `reevectl alarm disarm`.",
+            advice = advice
+        )
+    } else {
+        phrase!(
+            "alarm-clears",
+            "{advice} The alarm clears by itself.",
+            advice = advice
+        )
+    };
+    Finding::new(Severity::Problem, text, after_quorum(cluster, advice))
+}
+
+fn refusal(cluster: &ClusterState, ids: &[u64]) -> Phrase {
+    let name = |id: &u64| {
+        let member = cluster.members.iter().find(|member| member.id == *id);
+        member.map_or_else(|| format!("{id:x}"), Member::display_name)
+    };
+    match ids {
+        [id] => phrase!(
+            "nospace-alarm",
+            "{member} has a NOSPACE alarm: writes are refused",
+            member = owner(*id)
+        ),
+        _ => phrase!(
+            "nospace-alarms",
+            "NOSPACE alarm on {members}: writes are refused",
+            members = Vec::from_iter(ids.iter().map(name)).join(", ")
+        ),
+    }
+}
+
+fn owner(id: u64) -> Phrase {
+    match id {
+        0 => phrase!("the-cluster", "the cluster"),
+        id => phrase!("member-id", "member {id}", id = format!("{id:x}")),
+    }
+}
+
+/// The findings for the alarms that are not about space.
+pub(crate) fn other_alarms(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
+    let alarms = cluster
+        .alarms
+        .iter()
+        .filter(|alarm| !is_out_of_space(alarm));
+    alarms.map(|raised| alarm(cluster, raised))
 }
 
 fn alarm(cluster: &ClusterState, alarm: &pb::AlarmMember) -> Finding {
-    let member = match alarm.member_id {
-        0 => phrase!("the-cluster", "the cluster"),
-        id => phrase!("member-id", "member {id}", id = format!("{id:x}")),
-    };
+    let member = owner(alarm.member_id);
     let (text, advice) = match AlarmType::try_from(alarm.alarm) {
-        Ok(AlarmType::Nospace) if alarm.member_id == FREEZE_MEMBER_ID => (
+        Ok(AlarmType::Nospace) => (
             phrase!(
                 "frozen",
                 "`reeveutl rollback --from` has frozen the cluster with a NOSPACE alarm: writes are refused"
@@ -36,14 +169,6 @@ fn alarm(cluster: &ClusterState, alarm: &pb::AlarmMember) -> Finding {
                 "finish-rollback",
                 "Finish going back to etcd. Run `reevectl alarm disarm` only to stay on Reeve: the saved snapshot will lack all later writes."
             ),
-        ),
-        Ok(AlarmType::Nospace) => (
-            phrase!(
-                "nospace-alarm",
-                "{member} has a NOSPACE alarm: writes are refused",
-                member = member
-            ),
-            end_nospace(cluster, alarm.member_id),
         ),
         Ok(AlarmType::Corrupt) => {
             let text = phrase!(
@@ -69,136 +194,20 @@ fn alarm(cluster: &ClusterState, alarm: &pb::AlarmMember) -> Finding {
     Finding::new(Severity::Problem, text, advice)
 }
 
-/// How to end the NOSPACE alarm of the member with this ID.
-fn end_nospace(cluster: &ClusterState, id: u64) -> Phrase {
-    let members = || cluster.members.iter();
-    let owner = members().find(|member| member.id == id);
-    let clears_by_itself =
-        owner.and_then(|owner| metrics::value(owner.metrics()?, OUT_OF_SPACE)) > Some(0.0);
-    let fullest = match owner {
-        Some(owner) if clears_by_itself => {
-            Some(owner).filter(|owner| percent_of_quota(owner) >= FULL)
-        }
-        _ => members().find(|member| percent_of_quota(member) >= NEARLY_FULL),
-    };
-
-    let advice = match (fullest, clears_by_itself) {
-        (None, true) => {
-            return phrase!(
-                "free-file-system",
-                "Its disk is full, not its quota. Free space on the file system of its data directory or WAL. The alarm clears by itself."
-            );
-        }
-        (Some(member), true) => phrase!(
-            "alarm-clears",
-            "{advice} The alarm clears by itself.",
-            advice = free_quota(member)
-        ),
-        (Some(member), false) => phrase!(
-            "free-space-and-disarm",
-            "{advice} Then run `reevectl alarm disarm`.",
-            advice = free_quota(member)
-        ),
-        (None, false) => phrase!(
-            "check-disks-and-disarm",
-            "No quota is full. Check that the disks have free space, then run `reevectl alarm disarm`."
-        ),
-    };
-    after_quorum(cluster, advice)
-}
-
-/// 0 if the member is unreachable or has no quota.
-fn percent_of_quota(member: &Member) -> i64 {
-    match &member.status {
-        Ok(status) if status.db_size_quota > 0 => {
-            member.quota_usage(status).saturating_mul(100) / status.db_size_quota
-        }
-        _ => 0,
-    }
-}
-
-/// How to get below the quota. Deleting keys frees nothing until a compaction, and a compaction may be enough.
-fn free_quota(member: &Member) -> Phrase {
-    let advice = match member.metrics().and_then(Contents::of) {
-        Some(contents) if contents.is_mostly_history() => phrase!(
-            "compact-history",
-            "Discard the history with `reevectl compaction --physical {revision}`, and keep less of it with --auto-compaction-retention. If that frees too little, `reevectl du` shows the size of the current keys.",
-            revision = contents.revision
-        ),
-        Some(contents) if contents.revisions > 0.0 => phrase!(
-            "compact-or-delete",
-            "`reevectl du` shows the size of the current keys. The quota also counts the history, which `reevectl compaction --physical {revision}` discards. Otherwise delete keys and compact, or raise --quota-backend-bytes.",
-            revision = contents.revision
-        ),
-        _ => phrase!(
-            "free-space-or-raise-quota",
-            "`reevectl du` shows usage by prefix. Delete keys and compact, or raise --quota-backend-bytes."
-        ),
-    };
-    if member.is_etcd() {
-        return phrase!(
-            "also-defragment",
-            "{advice} etcd also needs `reevectl defrag`.",
-            advice = advice
-        );
-    }
-    advice
-}
-
-pub(crate) fn usage(
-    cluster: &ClusterState,
-    member: &Member,
-    status: &pb::StatusResponse,
-) -> impl Iterator<Item = Finding> {
-    [
-        unknown_product(member, status),
-        near_quota(cluster, member, status),
-        fragmentation(member, status),
-    ]
-    .into_iter()
-    .flatten()
-}
-
-fn near_quota(
-    cluster: &ClusterState,
-    member: &Member,
-    status: &pb::StatusResponse,
-) -> Option<Finding> {
-    let percent = percent_of_quota(member);
-    let severity = match percent {
-        FULL.. => Severity::Problem,
-        NEARLY_FULL.. => Severity::Warning,
-        _ => return None,
-    };
-
-    let mut text = phrase!(
-        "near-quota",
-        "{name} uses {percent} % of its quota of {quota}",
-        name = member.display_name(),
-        percent = percent,
-        quota = human_bytes(status.db_size_quota.unsigned_abs())
-    );
-    let contents = member.metrics().and_then(Contents::of);
-    if let Some(contents) = contents.filter(Contents::is_mostly_history) {
-        text = phrase!(
-            "history-in-quota",
-            "{usage}, and most of its records are history (revisions: {revisions}, keys: {keys})",
-            usage = text,
-            revisions = contents.revisions,
-            keys = contents.keys
-        );
-    }
-    Some(Finding::new(
-        severity,
-        text,
-        after_quorum(cluster, free_quota(member)),
-    ))
+/// The findings on a member's database file.
+pub(crate) fn file(member: &Member, status: &pb::StatusResponse) -> impl Iterator<Item = Finding> {
+    unknown_product(member, status)
+        .into_iter()
+        .chain(fragmentation(member, status))
 }
 
 /// Without metrics, it is unknown whether the whole file counts against the quota.
 fn unknown_product(member: &Member, status: &pb::StatusResponse) -> Option<Finding> {
     let file_percent = status.db_size.saturating_mul(100) / status.db_size_quota.max(1);
-    if status.db_size_quota <= 0 || member.metrics().is_some() || file_percent < NEARLY_FULL {
+    if status.db_size_quota <= 0
+        || member.metrics().is_some()
+        || file_percent.unsigned_abs() < NEARLY_FULL
+    {
         return None;
     }
     let text = phrase!(
@@ -231,3 +240,7 @@ fn fragmentation(member: &Member, status: &pb::StatusResponse) -> Option<Finding
     );
     Some(Finding::new(Severity::Note, text, advice))
 }
+
+#[cfg(test)]
+#[path = "space_test.rs"]
+mod tests;

@@ -4,6 +4,15 @@ use crate::certificates::Certificate;
 use crate::metrics::{self, Latency};
 use crate::reported::{FSYNC, RECENT_FSYNCS};
 use reeve_api::etcdserverpb as pb;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The seconds since the Unix epoch.
+pub(crate) fn unix_time() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |elapsed| {
+        i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
+    })
+}
 
 /// The input of [`findings`](crate::findings).
 #[derive(Clone, Debug, Default)]
@@ -39,8 +48,10 @@ pub struct Member {
     pub client_limits: Vec<reeve_api::clientspb::Limit>,
     /// Its certificates.
     pub certificates: Vec<Certificate>,
-    /// The client whose watcher lags most, if any lags and the caller may list clients.
+    /// The client whose watcher lags most, apart from backups, if any lags and the caller may list clients.
     pub most_lagging_client: Option<LaggingClient>,
+    /// The last watcher that a compaction has overtaken, if there is one and the caller may see it.
+    pub overtaken_watcher: Option<reeve_api::spacepb::OvertakenResponse>,
 }
 
 /// A client that does not keep up with the events of a watcher.
@@ -70,6 +81,7 @@ impl Member {
             client_limits: Vec::new(),
             certificates: Vec::new(),
             most_lagging_client: None,
+            overtaken_watcher: None,
         }
     }
 

@@ -3,7 +3,10 @@
 use reeve_api::etcdserverpb::AlarmMember;
 use reeve_doctor::certificates::Certificate;
 use reeve_doctor::reported::{FSYNC, KEYS, LATENCY, REEVE_COMMIT, REEVE_VERSION, REQUESTS_STARTED};
-use reeve_doctor::{ClusterState, Finding, Member, Parameter, Phrase, Severity, findings, metrics};
+use reeve_doctor::settings::{self, InForce};
+use reeve_doctor::{
+    ClusterState, Figures, Finding, Member, Parameter, Phrase, Severity, findings, metrics,
+};
 use serde_json::{Value, json};
 
 /// The only request latency histogram in older etcd releases, which export it only with `--metrics=extensive`.
@@ -36,7 +39,10 @@ fn member(cluster: &ClusterState, member: &Member) -> Value {
             "lag": cluster.apply_lag(status),
             "size": member.quota_usage(status),
             "quota": status.db_size_quota,
+            "pressure": reeve_doctor::pressure(member),
             "keys": member.metrics().and_then(|text| metrics::value(text, KEYS)),
+            "space": Figures::of(member).map(space),
+            "settings": Vec::from_iter(settings::in_force(member).iter().map(setting)),
         })
     });
     json!({
@@ -49,6 +55,20 @@ fn member(cluster: &ClusterState, member: &Member) -> Value {
         "counters": member.metrics().map(counters),
         "certificates": Vec::from_iter(member.certificates.iter().map(certificate)),
     })
+}
+
+fn space(figures: Figures) -> Value {
+    json!({
+        "current": figures.current_bytes,
+        "history": figures.history_bytes,
+        "historySeconds": figures.history_seconds,
+        "growth": figures.growth_bytes_per_second,
+        "secondsUntilFull": figures.seconds_until_full,
+    })
+}
+
+fn setting(found: &InForce) -> Value {
+    json!({ "name": found.setting.name(), "value": found.value, "source": found.source })
 }
 
 fn counters(text: &str) -> Value {

@@ -23,6 +23,7 @@ const PROTO_FILES: &[&str] = &[
     "journalpb/journal.proto",
     "settingspb/settings.proto",
     "health/health.proto",
+    "spacepb/space.proto",
     "leasepb/lease.proto",
 ];
 

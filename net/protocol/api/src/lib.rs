@@ -11,6 +11,7 @@
 mod client_rank;
 mod client_text;
 pub mod clock;
+mod grouping;
 pub mod json;
 mod key_range;
 mod lease_id;
@@ -85,6 +86,11 @@ generated!(
     /// The settings of a cluster. etcd does not have this service.
     settingspb,
     "settingspb"
+);
+generated!(
+    /// What takes the space of a member. etcd does not have this service.
+    spacepb,
+    "spacepb"
 );
 generated!(
     /// Leader election.

@@ -11,6 +11,7 @@ use crate::health::health_methods as health;
 use crate::journalpb::{journal_methods as journal, lineage_methods as lineage};
 use crate::schema::METHODS;
 use crate::settingspb::{quotas_methods as quotas, settings_methods as settings};
+use crate::spacepb::space_methods as space;
 use crate::v3electionpb::election_methods as election;
 use crate::v3lockpb::lock_methods as lock;
 use Forwarding::{KeepAlive, NonRetryable, Retryable, ServerStream, Watch};
@@ -172,6 +173,9 @@ pub const POLICIES: &[Policy] = &[
     row(clients::LIFT_LIMIT,          Root,    NotOutdated, Any,    None,               None, &[]),
     row(clients::LIMITS,              Root,    NotOutdated, Any,    None,               None, &[]),
     row(clients::SET_LOG,             Root,    NotOutdated, Any,    None,               None, &[]),
+
+    row(space::SCAN,                  Request, WithRequest, Any,    None,               None, &[]),
+    row(space::OVERTAKEN,             Root,    NotOutdated, Any,    None,               None, &[]),
 
     // Entries contain password hashes.
     row(journal::READ,                Root,    Confirmed,   Voters, None,               None, &[]),

@@ -19,6 +19,7 @@ mod disk;
 mod features;
 mod grpc;
 mod names;
+mod overtaken;
 mod peers;
 mod promotions;
 mod puts;
@@ -38,6 +39,9 @@ pub(crate) use disk::TimedDisk;
 pub(crate) use features::record_features;
 pub(crate) use grpc::{CallCounts, MethodCounts, enable_latency_histograms};
 pub(crate) use names::{Count, DurationHistogram, Gauge, milliseconds};
+pub(crate) use overtaken::{
+    last_overtaken_watcher, record_overtaken_backup, record_overtaken_watcher,
+};
 pub(crate) use peers::{PeerCounts, peer};
 pub(crate) use promotions::count_failed_promotion;
 pub(crate) use puts::{
@@ -84,6 +88,7 @@ pub(crate) fn expose(readings: String) -> String {
     checkpoints::write(&mut readings);
     waits::write(&mut readings);
     recent::write(&mut readings);
+    overtaken::write(&mut readings);
     checks::write(&mut readings);
     features::write(&mut readings);
     reeve_platform::process::write_metrics(&mut readings);

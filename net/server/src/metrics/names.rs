@@ -98,6 +98,7 @@ table! {
         Watchers => ("etcd_debugging_mvcc_watcher_total", "Active watchers."),
         SlowWatchers => ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the current revision."),
         LaggingWatchStreams => (reeve_doctor::reported::LAGGING_STREAMS, "Watch streams that have fallen behind because their clients read too slowly, or not at all."),
+        LaggingBackupStreams => (reeve_doctor::reported::LAGGING_BACKUPS, "Those of the lagging watch streams that belong to a continuous backup."),
         PendingEvents => ("etcd_debugging_mvcc_pending_events_total", "Watch responses that wait to be read from the store, or are queued behind one that does."),
         WalBytes => ("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
         Defragmentations => ("etcd_disk_defrag_inflight", "Defragmentation requests in progress."),

@@ -28,7 +28,7 @@ pub(super) async fn alarm(
 ) -> Result<pb::AlarmResponse, Status> {
     check_leader(&handle, &context)?;
     let alarms = match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => list_alarms(&handle, request.alarm).await?,
+        Ok(AlarmAction::Get) => list_alarms(&handle, &context, request.alarm).await?,
         Ok(AlarmAction::Activate) if request.alarm != pb::AlarmType::None as i32 => {
             change(&handle, &context, &request, false).await?
         }
@@ -48,13 +48,20 @@ pub(super) async fn alarm(
 }
 
 /// The current alarms of this type, or of all types if `kind` is 0.
-async fn list_alarms(handle: &SequencerHandle, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
+async fn list_alarms(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    kind: i32,
+) -> Result<Vec<pb::AlarmMember>, Status> {
     handle.linearizable().await?;
     let is_wanted =
         |alarm: &Alarm| kind == pb::AlarmType::None as i32 || alarm.kind == i64::from(kind);
     let mut all = raised(handle).await?;
+
+    // A cleared alarm stays listed for scripts that disarm it. `endpoint health` sends the same request, and must not fail.
     let own = local_nospace_alarm(handle);
-    if handle.published.is_space_alarm_listed() && !all.contains(&own) {
+    let checks_health = context.connection.load.checks_health.get();
+    if !checks_health && handle.published.is_space_alarm_listed() && !all.contains(&own) {
         all.insert(0, own);
     }
     Ok(all.into_iter().filter(is_wanted).map(to_message).collect())

@@ -1,7 +1,9 @@
 //! The Journal and Lineage services, which continuous backup and undo use.
 
+use crate::metrics::record_overtaken_backup;
 use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::auth::Proposer;
+use crate::replica::journal::system_time_ms;
 use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::reactor::Priority;
 use bytes::Bytes;
@@ -65,7 +67,16 @@ async fn read(
     request: JournalRequest,
 ) -> Result<JournalResponse, Status> {
     let arrived = Instant::now();
+    context.connection.load.is_backup.set(true);
     let header = Some(current_header(&handle).await?);
+
+    if request.gap_after_revision > 0 {
+        let state = handle.read(|reader| State::load(&reader.view())).await?;
+        if request.gap_after_revision < state.compacted {
+            record_overtaken_backup(system_time_ms());
+        }
+    }
+
     let response = handle.published.journal.read(&request, arrived);
     // The response has the entries that were applied while the call waited.
     handle.require(&context, &[Need::Root]).await?;

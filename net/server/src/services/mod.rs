@@ -32,6 +32,8 @@ mod readings;
 mod require_leader;
 mod settings;
 mod slow;
+mod space;
+mod space_readings;
 mod stream_guard;
 mod survey;
 mod watch;
@@ -89,6 +91,7 @@ pub(crate) fn serve(
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);
+    space::register(&mut router, handle);
     health::register(&mut router, handle);
     require_authorization(&mut router, handle);
     clients::admit_requests(&mut router, clients);

@@ -74,6 +74,9 @@ fn range(
     if let Err(status) = check_request(handle, context, &request) {
         return responder.finish(Err(status));
     }
+    if request.key == b"health"[..] {
+        context.connection.load.checks_health.set(true);
+    }
 
     // Most reads are short and find their pages in memory, so they are served inline without a task.
     let is_current = request.serializable || handle.published.reads_are_linearizable();

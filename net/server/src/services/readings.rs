@@ -29,6 +29,7 @@ pub(super) async fn collect(handle: &SequencerHandle, options: &ClusterOptions) 
     peers(published, own, &mut to);
     peer_port(published, options, &mut to);
     client_memory(&mut to);
+    super::space_readings::expose(published, &mut to);
     super::settings::expose(&published.settings(), &mut to);
     super::clients::expose_limits(&published.clients, &mut to);
     to.single(

@@ -59,7 +59,7 @@ impl IntervalWrites {
     fn add(&mut self, groups: &Groups, event: &Event) {
         let writes = Writes::of(event);
         let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-        let prefix = &key[..groups.length(key)];
+        let prefix = groups.prefix_of(key);
         let is_full = self.writes.len() >= MAX_PREFIXES;
         match self.writes.get_mut(prefix) {
             Some(sum) => sum.add(&writes),
@@ -99,7 +99,7 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
         ..pb::WatchCreateRequest::default()
     };
     let mut watcher = Watch::new(client.inner(), request.clone());
-    let groups = Groups::new(&top.grouping);
+    let groups = Groups::from(&top.grouping);
     let (mut round, mut rounds) = (IntervalWrites::default(), 0);
     let mut started = Instant::now();
     let mut ticks = interval_at(started + every, every);
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn busiest_prefixes_come_first_and_the_rest_is_summed() {
-        let groups = Groups::new(&Grouping {
+        let groups = Groups::from(&Grouping {
             depth: 1,
             separator: '/',
             limit: 1,

@@ -66,6 +66,15 @@ pub(crate) struct Grouping {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Du {
+    #[command(flatten)]
+    pub(crate) grouping: Grouping,
+    /// Count only the current keys, which saves the member a scan of its whole store
+    #[arg(long)]
+    pub(crate) no_history: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Top {
     #[command(flatten)]
     pub(crate) grouping: Grouping,

@@ -1,6 +1,6 @@
 //! The commands and their flags.
 
-use super::added::{Console, Copy, Doctor, Export, Grouping, Import, Replace, SurplusKeys, Top};
+use super::added::{Console, Copy, Doctor, Du, Export, Import, Replace, SurplusKeys, Top};
 use crate::ttl::Seconds;
 use clap::{Args, Subcommand};
 use reeve_cli::Shell;
@@ -129,8 +129,10 @@ pub(crate) enum Command {
     Export(Export),
     /// Imports keys and values from JSON Lines
     Import(Import),
-    /// Shows space usage by prefix: keys, bytes and versions
-    Du(Grouping),
+    /// Shows space usage by prefix: current keys and history
+    Du(Du),
+    /// Shows the size of the current keys and of the history, and the time until the store is full
+    Space,
     /// Shows the write rate by prefix, or the load by client
     Top(Top),
     /// Lists, limits or closes the cluster's clients (requires the root role)

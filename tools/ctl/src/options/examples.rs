@@ -119,6 +119,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("export", "reevectl export app/ --output=app.jsonl"),
     ("import", "reevectl import app.jsonl"),
     ("du", "reevectl du /registry/ --depth=2"),
+    ("space", "reevectl space"),
     ("top", "reevectl top /registry/"),
     ("client list", "reevectl client list --sort=lag"),
     ("client show", "reevectl client show --address=10.0.0.9"),

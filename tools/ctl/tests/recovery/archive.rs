@@ -2,13 +2,14 @@
 
 use crate::cluster::{LONG_TTL, Store, launch};
 use crate::tools::{
-    Archive, Archiver, assert_contains, directory, fails, has_programs, now, reevectl, reeveutl,
-    succeeds, wait_until,
+    Archive, Archiver, assert_contains, directory, fails, has_programs, now, output_of, reevectl,
+    reeveutl, succeeds, wait_until,
 };
 use age::secrecy::ExposeSecret as _;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Server};
+use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
 
@@ -433,6 +434,47 @@ fn a_restored_cluster_with_the_same_id_starts_a_new_history() {
     assert_eq!(Store::new(&restored).state(), store.state());
 }
 
+/// Waits until `doctor` prints `text`, and returns its report.
+fn await_doctor(server: &Server, text: &str) -> String {
+    let mut report = String::new();
+    wait_until(text, || {
+        report = output_of(&mut reevectl([server], &["doctor"])).stdout;
+        report.contains(text)
+    });
+    report
+}
+
+#[test]
+fn doctor_shows_a_lagging_archiver_as_a_backup() {
+    if !has_programs() {
+        return;
+    }
+    let place = directory();
+    let archive = Archive::at(place.path());
+    let (server, store, archiver) = archived_server(&archive, &[]);
+    archive.wait_for(store.put("key", "archived"));
+
+    archiver.signal(Signal::STOP);
+    wait_until("a lagging stream", || {
+        store.put("key", &"x".repeat(1_000_000));
+        server.metric("reeve_lagging_watch_streams") == 1
+    });
+    let report = await_doctor(&server, "the continuous backup lags");
+    assert!(
+        !report.contains("a watcher") && !report.contains("has a gap"),
+        "{report}"
+    );
+    assert_contains(
+        &succeeds(reevectl([&server], &["client", "list"])),
+        &["(backup)"],
+    );
+
+    archiver.signal(Signal::CONT);
+    wait_until("the archiver to catch up", || {
+        server.metric("reeve_backup_lagging_watch_streams") == 0
+    });
+}
+
 #[test]
 fn a_compaction_while_the_archiver_is_down_leaves_a_gap() {
     if !has_programs() {
@@ -450,6 +492,7 @@ fn a_compaction_while_the_archiver_is_down_leaves_a_gap() {
     let archiver = Archiver::start([&server], &archive, &[]);
     archiver.wait_for_output("Snapshot stored");
     assert_contains(&archiver.output(), &["ends with revision 2 ", "compacted"]);
+    await_doctor(&server, "the continuous backup has a gap");
     assert_contains(
         &succeeds(archive.ctl(&["backup", "status"], &[])),
         &["gap from"],

@@ -11,5 +11,6 @@ mod mirror;
 mod mirrored_leases;
 mod older_etcdctl;
 mod servers;
+mod space;
 mod store;
 mod surface;

@@ -372,32 +372,6 @@ fn doctor_reports_expiring_certificates() {
 }
 
 #[test]
-fn doctor_reports_history_until_it_is_compacted() {
-    reeve_testing::tier::require!(Ci);
-    with_each(|server, _| {
-        reeve_testing::run(async {
-            let mut writers = tokio::task::JoinSet::new();
-            for _ in 0..100 {
-                let mut client =
-                    reeve_testing::grpc::Client::connect(&server.process.endpoint()).await;
-                writers.spawn(async move {
-                    for _ in 0..101 {
-                        client.put(b"key", b"value").await.unwrap();
-                    }
-                });
-            }
-            writers.join_all().await;
-        });
-        let report = server.ctl("doctor");
-        let finding = "is not compacted and has 10101 revisions; at the write rate since its start, the quota is full in";
-        assert!(report.contains(finding), "{report}");
-        server.ctl("compaction 2 --physical");
-        let report = server.ctl("doctor");
-        assert!(!report.contains("not compacted"), "{report}");
-    });
-}
-
-#[test]
 fn doctor_reports_v2_keys_until_authentication_is_enabled() {
     for program in programs().iter().filter(|program| program.name != "etcd") {
         let server = Server::start(program);

@@ -6,7 +6,13 @@ use std::time::Instant;
 
 #[test]
 fn usage_is_shown_by_prefix() {
-    with_each(|server, _| {
+    with_each(|server, program| {
+        // etcd cannot measure the history.
+        let du = if program.name == "etcd" {
+            "du"
+        } else {
+            "du --no-history"
+        };
         for (key, value) in [
             ("/r/pods/a", "123456"),
             ("/r/pods/b", "1"),
@@ -16,12 +22,12 @@ fn usage_is_shown_by_prefix() {
             server.ctl(&format!("put {key} {value}"));
         }
         server.ctl("put x 22");
-        let shown = server.ctl("du /r/");
+        let shown = server.ctl(&format!("{du} /r/"));
         let expected = "KEYS  BYTES  VERSIONS  PREFIX\n   2   25 B         2  /r/pods/\n   1   9 B         1  /r/svc/\n   3   34 B         3  total\n";
         let words =
             |text: &str| -> Vec<String> { text.split_whitespace().map(str::to_owned).collect() };
         assert_eq!(words(&shown), words(expected), "{shown}");
-        let json = server.ctl("du --limit=1 -w json");
+        let json = server.ctl(&format!("{du} --limit=1 -w json"));
         let expected = concat!(
             r#"{"prefixes":[{"keys":3,"bytes":34,"versions":3,"prefix":"/r/"}],"#,
             r#""others":{"keys":1,"bytes":3,"versions":2,"prefixes":1},"#,

@@ -20,6 +20,9 @@ test('members, charts and alarms are shown, and the console follows members that
   await ui.sees('3 / 3');
   await ui.sees('No problems found');
   await ui.sees(/m3.*(Leader|Follower).*Reeve \d.*API 3\.\d+\.\d+.* \/ 1 GB/, 'tr');
+  await ui.sees(/m3[\d.]+ k?B[\d.]+ k?B.*B\/s/, '.card[aria-label="Space"] tr');
+  await ui.sees(/quota-backend-bytes1GBFlagm1, m2, m3/, 'tr');
+  await ui.sees(/compact-by-spacefalseDefaultm1, m2, m3/, 'tr');
   const table = ui.page.locator('.table', { hasText: 'Size and quota' });
   assert.equal(await table.evaluate((element) => element.scrollWidth - element.clientWidth), 0, 'a column is clipped');
   await until(async () => (await ui.page.locator('tbody .badge', { hasText: 'Leader' }).count()) === 1);

@@ -184,6 +184,9 @@ pub struct Connection {
     pub watchers: ::prost::alloc::vec::Vec<Watcher>,
     #[prost(message, repeated, tag = "16")]
     pub leases: ::prost::alloc::vec::Vec<Renewal>,
+    /// It belongs to the archiver of a continuous backup.
+    #[prost(bool, tag = "17")]
+    pub backup: bool,
 }
 /// A request in flight, or an open stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

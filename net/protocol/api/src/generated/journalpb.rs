@@ -10,6 +10,9 @@ pub struct JournalRequest {
     /// The time up to which the caller has archived all changes, for the member's metrics; 0 if unknown.
     #[prost(int64, tag = "3")]
     pub archived_time_ms: i64,
+    /// The last revision before a gap that the caller has not reported yet, for the same purpose; 0 if there is none.
+    #[prost(int64, tag = "4")]
+    pub gap_after_revision: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JournalResponse {

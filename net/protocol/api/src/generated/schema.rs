@@ -98,6 +98,7 @@ pub static CLIENTSPB_CONNECTION: Message = Message { name: "clientspb.Connection
     Field { number: 14, name: "calls", json_name: "calls", kind: Kind::Message(&CLIENTSPB_CALL), is_list: true, oneof: None },
     Field { number: 15, name: "watchers", json_name: "watchers", kind: Kind::Message(&CLIENTSPB_WATCHER), is_list: true, oneof: None },
     Field { number: 16, name: "leases", json_name: "leases", kind: Kind::Message(&CLIENTSPB_RENEWAL), is_list: true, oneof: None },
+    Field { number: 17, name: "backup", json_name: "backup", kind: Kind::Bool, is_list: false, oneof: None },
 ] };
 /// `clientspb.Call`
 pub static CLIENTSPB_CALL: Message = Message { name: "clientspb.Call", fields: &[
@@ -858,6 +859,7 @@ pub static JOURNALPB_JOURNALREQUEST: Message = Message { name: "journalpb.Journa
     Field { number: 1, name: "start_index", json_name: "startIndex", kind: Kind::Uint64, is_list: false, oneof: None },
     Field { number: 2, name: "limit", json_name: "limit", kind: Kind::Uint32, is_list: false, oneof: None },
     Field { number: 3, name: "archived_time_ms", json_name: "archivedTimeMs", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 4, name: "gap_after_revision", json_name: "gapAfterRevision", kind: Kind::Int64, is_list: false, oneof: None },
 ] };
 /// `journalpb.JournalResponse`
 pub static JOURNALPB_JOURNALRESPONSE: Message = Message { name: "journalpb.JournalResponse", fields: &[
@@ -1065,6 +1067,46 @@ pub static GRPC_HEALTH_V1_HEALTHLISTRESPONSE_STATUSESENTRY: Message = Message { 
 pub static GRPC_HEALTH_V1_HEALTHLISTRESPONSE: Message = Message { name: "grpc.health.v1.HealthListResponse", fields: &[
     Field { number: 1, name: "statuses", json_name: "statuses", kind: Kind::Message(&GRPC_HEALTH_V1_HEALTHLISTRESPONSE_STATUSESENTRY), is_list: true, oneof: None },
 ] };
+/// `spacepb.Grouping`
+pub static SPACEPB_GROUPING: Message = Message { name: "spacepb.Grouping", fields: &[
+    Field { number: 1, name: "shared_bytes", json_name: "sharedBytes", kind: Kind::Uint32, is_list: false, oneof: None },
+    Field { number: 2, name: "separator", json_name: "separator", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 3, name: "depth", json_name: "depth", kind: Kind::Uint32, is_list: false, oneof: None },
+] };
+/// `spacepb.Position`
+pub static SPACEPB_POSITION: Message = Message { name: "spacepb.Position", fields: &[
+    Field { number: 1, name: "revision", json_name: "revision", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 2, name: "sub_revision", json_name: "subRevision", kind: Kind::Int64, is_list: false, oneof: None },
+    Field { number: 3, name: "last_revision", json_name: "lastRevision", kind: Kind::Int64, is_list: false, oneof: None },
+] };
+/// `spacepb.ScanRequest`
+pub static SPACEPB_SCANREQUEST: Message = Message { name: "spacepb.ScanRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 3, name: "grouping", json_name: "grouping", kind: Kind::Message(&SPACEPB_GROUPING), is_list: false, oneof: None },
+    Field { number: 4, name: "start", json_name: "start", kind: Kind::Message(&SPACEPB_POSITION), is_list: false, oneof: None },
+] };
+/// `spacepb.ScanResponse`
+pub static SPACEPB_SCANRESPONSE: Message = Message { name: "spacepb.ScanResponse", fields: &[
+    Field { number: 1, name: "groups", json_name: "groups", kind: Kind::Message(&SPACEPB_GROUP), is_list: true, oneof: None },
+    Field { number: 2, name: "next", json_name: "next", kind: Kind::Message(&SPACEPB_POSITION), is_list: false, oneof: None },
+] };
+/// `spacepb.Group`
+pub static SPACEPB_GROUP: Message = Message { name: "spacepb.Group", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_list: false, oneof: None },
+    Field { number: 2, name: "current_bytes", json_name: "currentBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+    Field { number: 3, name: "history_bytes", json_name: "historyBytes", kind: Kind::Uint64, is_list: false, oneof: None },
+] };
+/// `spacepb.OvertakenRequest`
+pub static SPACEPB_OVERTAKENREQUEST: Message = Message { name: "spacepb.OvertakenRequest", fields: &[
+] };
+/// `spacepb.OvertakenResponse`
+pub static SPACEPB_OVERTAKENRESPONSE: Message = Message { name: "spacepb.OvertakenResponse", fields: &[
+    Field { number: 1, name: "address", json_name: "address", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 2, name: "user", json_name: "user", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 3, name: "common_name", json_name: "commonName", kind: Kind::Text, is_list: false, oneof: None },
+    Field { number: 4, name: "key", json_name: "key", kind: Kind::Bytes, is_list: false, oneof: None },
+] };
 /// `leasepb.Lease`
 pub static LEASEPB_LEASE: Message = Message { name: "leasepb.Lease", fields: &[
     Field { number: 1, name: "ID", json_name: "ID", kind: Kind::Int64, is_list: false, oneof: None },
@@ -1139,4 +1181,6 @@ pub static METHODS: &[Method] = &[
     Method { path: "/grpc.health.v1.Health/Check", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/List", request: &GRPC_HEALTH_V1_HEALTHLISTREQUEST, response: &GRPC_HEALTH_V1_HEALTHLISTRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/grpc.health.v1.Health/Watch", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: true },
+    Method { path: "/spacepb.Space/Scan", request: &SPACEPB_SCANREQUEST, response: &SPACEPB_SCANRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/spacepb.Space/Overtaken", request: &SPACEPB_OVERTAKENREQUEST, response: &SPACEPB_OVERTAKENRESPONSE, streams_requests: false, streams_responses: false },
 ];

@@ -1,5 +1,6 @@
 //! The node's status, which the sequencer publishes in atomics so that all reactors can read it without a lock.
 
+mod forecast;
 pub(crate) mod freeze;
 mod hash_cache;
 mod quota_exemption;
@@ -16,6 +17,8 @@ use crate::replica::journal::Journal;
 use crate::replica::peer::{Activity, ForeignPeers};
 use crate::replica::storage::FatalError;
 use crate::runtime::client_load::Controls;
+use forecast::Growth;
+pub(crate) use forecast::Sample;
 use hash_cache::HashCache;
 use quota_exemption::QuotaExemption;
 use reeve_engine::auth::AuthState;
@@ -68,6 +71,7 @@ pub(crate) struct Published {
     /// Applying entries is stalled because the disk is full.
     waits_for_space: AtomicBool,
     space_alarm: SpaceAlarm,
+    growth: Mutex<Growth>,
     /// The cluster is going back to etcd; see [`freeze`].
     frozen: AtomicBool,
     quota_exemption: QuotaExemption,
@@ -183,6 +187,7 @@ impl Published {
             no_space: AtomicBool::default(),
             waits_for_space: AtomicBool::default(),
             space_alarm: SpaceAlarm::default(),
+            growth: Mutex::default(),
             frozen: AtomicBool::default(),
             quota_exemption: QuotaExemption::default(),
             defragmenting: AtomicBool::default(),

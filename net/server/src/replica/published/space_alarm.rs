@@ -2,7 +2,7 @@
 //! alarm is raised again when the next write is rejected.
 //!
 //! etcd's recovery procedure ends with `alarm disarm`, and scripts expect the alarm in that response. A cleared alarm therefore
-//! stays in the alarm list for a short time.
+//! stays in the alarm list for a short time, except for health checks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

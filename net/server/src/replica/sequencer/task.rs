@@ -341,6 +341,7 @@ impl Sequencer {
         let events = &self.reactors.events;
         self.monitors.load.tick(now, Progress::of(node), events);
         self.monitors.sample(node, now);
+        published.sample_growth(now, self.tokens.has_caught_up);
         self.memory.tick(node);
         self.pages.retry_failed_loads(node);
 

@@ -62,6 +62,10 @@ pub(crate) struct ClientLoad {
     pub(crate) probes: Cell<Option<(Instant, u32)>>,
     /// The numbers of its watch streams in the reactor's hub.
     pub(crate) watch_streams: RefCell<BTreeSet<u64>>,
+    /// It has read the journal, as only the archiver of a continuous backup does.
+    pub(crate) is_backup: Cell<bool>,
+    /// It has read the key `health`, as `endpoint health` does before it lists the alarms.
+    pub(crate) checks_health: Cell<bool>,
     /// The latest user comes first.
     users: RefCell<Vec<Box<[u8]>>>,
     user_agent: OnceCell<String>,

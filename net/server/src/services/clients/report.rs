@@ -245,6 +245,7 @@ impl Clients {
             return;
         }
         connection.user_agent = client.user_agent();
+        connection.backup = client.is_backup.get();
 
         let (limit, mut watchers) = (if query.details { MAX_DETAILS } else { 1 }, Vec::new());
         let keep_watcher = |watcher: WatcherState<'_>| {

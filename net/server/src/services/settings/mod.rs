@@ -158,7 +158,7 @@ async fn enter_format(handle: &SequencerHandle) -> Result<(), Status> {
 
 /// Writes the metrics. The quota in force is `etcd_server_quota_backend_bytes`.
 pub(super) fn expose(settings: &Settings, to: &mut Exposition) {
-    let name = "reeve_setting_info";
+    let name = reeve_doctor::reported::SETTINGS;
     let help = "The value in force of each setting, and whether it comes from the cluster, a flag or the default.";
     to.family(Kind::Gauge, name, help);
     let member = response(settings);
@@ -174,5 +174,15 @@ pub(super) fn expose(settings: &Settings, to: &mut Exposition) {
             ],
             1.0,
         );
+    }
+
+    let name = reeve_doctor::reported::OVERRIDDEN_FLAGS;
+    let help =
+        "The flags of this member that a setting of the cluster overrides with another value.";
+    to.family(Kind::Gauge, name, help);
+    for setting in Setting::ALL {
+        if let Some(value) = setting.overridden_flag(&settings.cluster, &settings.flags) {
+            to.sample(name, &[("name", setting.name()), ("value", &value)], 1.0);
+        }
     }
 }

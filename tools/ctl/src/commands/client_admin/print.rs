@@ -98,6 +98,9 @@ impl Row {
         if !common_name.is_empty() {
             names.push(format!("CN={}", cell(common_name)));
         }
+        if self.connection.backup {
+            names.push("(backup)".to_owned());
+        }
         if names.is_empty() {
             return cell("");
         }
@@ -139,6 +142,7 @@ impl Row {
             "users": connection.users,
             "common_name": connection.common_name,
             "user_agent": connection.user_agent,
+            "backup": connection.backup,
             "age_ms": connection.age_milliseconds,
             "closed": connection.closed,
             "requests_per_second": requests,

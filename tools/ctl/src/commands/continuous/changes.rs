@@ -218,8 +218,10 @@ impl Archiver {
                 start_index: tail.position.index,
                 limit: 0,
                 archived_time_ms: self.archived_time_ms(),
+                gap_after_revision: self.unreported_gap.get(),
             };
             let response = self.members.read_from(source, &request).await?;
+            self.unreported_gap.set(0);
             if response.entries.first().map(|entry| entry.digest) != Some(tail.position.digest) {
                 let name = self.members.name(source.endpoint);
                 return Err(Interruption::Failed(format!(

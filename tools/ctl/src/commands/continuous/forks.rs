@@ -35,7 +35,7 @@ impl Archiver {
         let request = JournalRequest {
             start_index,
             limit: 1,
-            archived_time_ms: 0,
+            ..JournalRequest::default()
         };
         self.members.read_from(source, &request).await
     }

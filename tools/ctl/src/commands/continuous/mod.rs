@@ -58,6 +58,8 @@ struct Archiver {
     rival: Cell<Option<Tail>>,
     /// Tails after which the cluster no longer has the keys.
     dead_ends: RefCell<Vec<Tail>>,
+    /// The last revision before a gap, until a member has been told for its metrics; otherwise 0.
+    unreported_gap: Cell<i64>,
     /// The current history, while it has a snapshot and the next one is not overdue.
     restorable: Cell<Option<HistoryId>>,
     /// The histories that the cluster has diverged from, although they may have its identity.
@@ -156,6 +158,7 @@ pub(super) async fn run(
         source: Cell::default(),
         rival: Cell::default(),
         dead_ends: RefCell::default(),
+        unreported_gap: Cell::default(),
         restorable: Cell::default(),
         forked_from: RefCell::default(),
         abandoned: Cell::default(),
@@ -231,6 +234,7 @@ impl Archiver {
                     if let Some(tail) = self.tail.get() {
                         resume::warn_of_gap(tail, &reason);
                         self.dead_ends.borrow_mut().push(tail);
+                        self.unreported_gap.set(tail.position.revision);
                     }
                 }
             }

@@ -152,7 +152,7 @@ impl Archiver {
         let request = JournalRequest {
             start_index,
             limit: 2,
-            archived_time_ms: 0,
+            ..JournalRequest::default()
         };
         let (results, has_enough) = (std::cell::RefCell::new(Vec::new()), Notify::new());
         let reads = self.members.endpoints().map(async |endpoint| {
@@ -230,7 +230,10 @@ impl Archiver {
                     break "the cluster was restored, moved or replaced";
                 }
                 _ if may_be_elsewhere => sleep(RETRY_DELAY).await,
-                _ => break "no member still has the changes after it",
+                _ => {
+                    self.unreported_gap.set(tail.position.revision);
+                    break "no member still has the changes after it";
+                }
             }
         };
         warn_of_gap(tail, reason);

@@ -1,5 +1,16 @@
 // Simplified Chinese, by English text.
 export const chinese = {
+  'Cluster setting': '集群设置',
+  'Current keys': '当前键',
+  Default: '默认值',
+  Flag: '启动参数',
+  Full: '已满',
+  'Full in': '距写满',
+  Growth: '增长',
+  'Not at this rate': '按当前速率不会写满',
+  'Reaches back': '可回溯',
+  Settings: '设置',
+  Source: '来源',
   '"{name}_base64" is not valid base64': '"{name}_base64" 不是有效的 base64',
   '(not started)': '（未启动）',
   '(this prefix)': '（此前缀本身）',

@@ -1,11 +1,15 @@
 //! Finds and logs the watch streams whose clients do not keep up with their events, and the watchers that are canceled for it.
 
 use super::{Hub, HubState, Stream};
-use crate::metrics::{Gauge, adjust_gauge};
+use crate::metrics::{Gauge, adjust_gauge, record_overtaken_backup, record_overtaken_watcher};
 use crate::protocols::grpc::ConnectionInfo;
+use crate::replica::journal::system_time_ms;
+use crate::runtime::client_load::truncated;
 use crate::runtime::log::RepeatedLines;
 use crate::services::watch::watcher::Watcher;
-use std::collections::BTreeMap;
+use bytes::Bytes;
+use reeve_api::spacepb::OvertakenResponse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -13,9 +17,6 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(3);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Keys are truncated to this many bytes in the log.
-const LOGGED_KEY_BYTES: usize = 256;
 
 /// The state of a stream with lagging watchers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +43,8 @@ impl Lag {
 #[derive(Default)]
 pub(super) struct SlowClients {
     streams: BTreeMap<u64, Lag>,
+    /// The reported streams that belong to a continuous backup.
+    backups: BTreeSet<u64>,
     checked_at: Option<Instant>,
     /// By message and client address, because a client may have thousands of watchers.
     lines: RepeatedLines<(&'static str, String)>,
@@ -58,6 +61,9 @@ impl SlowClients {
             return;
         }
         adjust_gauge(Gauge::LaggingWatchStreams, -1);
+        if self.backups.remove(&number) {
+            adjust_gauge(Gauge::LaggingBackupStreams, -1);
+        }
         if let Some(client) = &stream.client
             && self.should_log(message, client).is_some()
         {
@@ -76,8 +82,7 @@ impl SlowClients {
         let Some(repeated) = self.should_log(message, client) else {
             return;
         };
-        let key = watcher.group.watched.start();
-        let key = key.get(..LOGGED_KEY_BYTES).unwrap_or(key);
+        let key = truncated(watcher.group.watched.start());
         crate::warn!(
             message,
             "remote" => client.remote.to_string(),
@@ -102,8 +107,26 @@ impl HubState {
         };
         if let Some(stream) = self.streams.get(&watcher.stream) {
             (self.slow_clients).warn(message, stream, watcher, self.revision);
+            if is_compacted && let Some(client) = &stream.client {
+                record_overtaken(client, watcher);
+            }
         }
     }
+}
+
+fn record_overtaken(client: &ConnectionInfo, watcher: &Watcher) {
+    if client.load.is_backup.get() {
+        return record_overtaken_backup(system_time_ms());
+    }
+
+    let common_name = client.load.origin().map(|origin| &origin.common_name);
+    let watcher = OvertakenResponse {
+        address: client.remote.to_string(),
+        user: client.load.users().into_iter().next().unwrap_or_default(),
+        common_name: common_name.cloned().unwrap_or_default(),
+        key: Bytes::copy_from_slice(truncated(watcher.group.watched.start())),
+    };
+    record_overtaken_watcher(watcher, system_time_ms());
 }
 
 impl Hub {
@@ -153,6 +176,11 @@ impl Hub {
             let before = std::mem::replace(lag, next);
             if before != Lag::Reported && *lag == Lag::Reported {
                 adjust_gauge(Gauge::LaggingWatchStreams, 1);
+                let is_backup = |client: &Rc<ConnectionInfo>| client.load.is_backup.get();
+                if stream.client.as_ref().is_some_and(is_backup) {
+                    slow.backups.insert(*number);
+                    adjust_gauge(Gauge::LaggingBackupStreams, 1);
+                }
                 let message = "a watcher lags: its client reads too slowly, or not at all";
                 slow.warn(message, stream, oldest, current);
             }

@@ -13,6 +13,7 @@ import { visible } from '../../values/bytes';
 import { Clients, MemberLinks } from './clients';
 import { Findings } from './findings';
 import { type Member, type Report, type Sample, type Timeline, extendTimeline } from './report';
+import { Settings, Space } from './space';
 
 const POLL_MS = 2000;
 const DAY_SECONDS = 86_400;
@@ -26,12 +27,12 @@ function RoleBadge({ member }: { member: Member }) {
   return member.status.leader ? <Badge tone="accent">{t('Leader')}</Badge> : <Badge>{t('Follower')}</Badge>;
 }
 
-function Quota({ size, quota }: { size: number; quota: number }) {
+function Quota({ size, quota, pressure }: { size: number; quota: number; pressure: number }) {
   if (quota <= 0) return <>{formatBytes(size)}</>;
   const fraction = size / quota;
   return (
     <span class="gauge">
-      <Meter fraction={fraction} tone={fraction >= 0.95 ? 'bad' : fraction >= 0.8 ? 'warn' : undefined} />
+      <Meter fraction={fraction} tone={pressure >= 95 ? 'bad' : pressure >= 80 ? 'warn' : undefined} />
       {formatBytes(size)} / {formatBytes(quota)}
     </span>
   );
@@ -193,6 +194,8 @@ export function ClusterView() {
             <Findings {...report} />
             <Charts samples={samples} />
             <Members {...report} />
+            <Space {...report} />
+            <Settings {...report} />
             <Clients />
             <Certificates {...report} />
           </>

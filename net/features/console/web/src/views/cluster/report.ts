@@ -32,7 +32,17 @@ export interface Member {
     lag: number | null;
     size: number;
     quota: number;
+    /** The percentage of the quota that does not give way to writes by itself. */
+    pressure: number;
     keys: number | null;
+    space: {
+      current: number;
+      history: number;
+      historySeconds: number | null;
+      growth: number;
+      secondsUntilFull: number | null;
+    } | null;
+    settings: { name: string; value: string; source: string }[];
   } | null;
   counters: Counters | null;
   certificates: { subject: string; expires: number }[];
