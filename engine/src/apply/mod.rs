@@ -236,6 +236,16 @@ impl<W: Writer> Context<'_, W> {
     /// Applies a validated put. Returns the main revision, and the previous key-value if `prev_kv` is set and a client waits for
     /// the response.
     pub(crate) fn put(&mut self, put: &Put<'_>) -> Outcome<(i64, Option<KeyValues>)> {
+        let written = self.put_if(put, None)?;
+        Ok(written.unwrap_or_else(|| unreachable!("a put without a condition must be applied")))
+    }
+
+    /// Like [`put`](Self::put), but returns `None` and changes nothing if the key does not have the `expected` mod revision.
+    fn put_if(
+        &mut self,
+        put: &Put<'_>,
+        expected: Option<i64>,
+    ) -> Outcome<Option<(i64, Option<KeyValues>)>> {
         let revision = self.next_revision();
         let wants_previous = put.prev_kv && self.response.is_wanted();
         let mut previous = wants_previous.then(KeyValues::default);
@@ -244,10 +254,13 @@ impl<W: Writer> Context<'_, W> {
             key: put.key,
             value: (!put.ignore_value).then_some(value),
             lease: (!put.ignore_lease).then_some(put.lease),
+            expected,
         };
 
         // This is the only step that can fail. The counters change after it, so that a retry gets the same revision.
-        self.change().put(revision, new, previous.as_mut())?;
+        if !self.change().put(revision, new, previous.as_mut())? {
+            return Ok(None);
+        }
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.count_put(put, value);
@@ -257,7 +270,7 @@ impl<W: Writer> Context<'_, W> {
         let kept_bytes = self.applier.scratch.kept_value_bytes();
         self.budget
             .take_bytes(kept_bytes + bytes_of(previous.as_ref()));
-        Ok((revision.main, previous))
+        Ok(Some((revision.main, previous)))
     }
 
     /// Deletes a key, and appends its key-value to `previous` if a client waits for the response. Returns false if the key does not
@@ -525,10 +538,7 @@ impl ApplyTask {
         };
         let command = &self.command;
         match &mut self.work {
-            Work::Put(put) => put.step(command, &mut context, |revision, previous| Applied::Put {
-                revision,
-                previous,
-            }),
+            Work::Put(put) => put.step(command, &mut context),
             Work::GuardedPut(put) => match put.step(command, &mut context)? {
                 Some(step) => Ok(step),
                 None => {

@@ -2,7 +2,6 @@
 
 use super::{Applied, Context};
 use crate::command::Put;
-use crate::mvcc::KeyValues;
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use std::ops::Range;
@@ -32,30 +31,29 @@ impl PutWork {
     }
 
     #[inline]
-    pub(super) fn key<'c>(&self, command: &'c [u8]) -> &'c [u8] {
-        &command[self.key.clone()]
-    }
-
-    /// Validates and applies the put. `result` receives the revision and the previous key-value.
-    pub(super) fn step<W: Writer>(
-        &self,
-        command: &[u8],
-        context: &mut Context<'_, W>,
-        result: impl FnOnce(i64, Option<KeyValues>) -> Applied,
-    ) -> Outcome<Step<Applied>> {
-        let put = Put {
-            key: self.key(command),
+    pub(super) fn put<'c>(&self, command: &'c [u8]) -> Put<'c> {
+        Put {
+            key: &command[self.key.clone()],
             value: &command[self.value.clone()],
             lease: self.lease,
             prev_kv: self.prev_kv,
             ignore_value: self.ignore_value,
             ignore_lease: self.ignore_lease,
-        };
+        }
+    }
+
+    /// Validates and applies the put.
+    pub(super) fn step<W: Writer>(
+        &self,
+        command: &[u8],
+        context: &mut Context<'_, W>,
+    ) -> Outcome<Step<Applied>> {
+        let put = self.put(command);
         if let Some(refusal) = context.refusal_of(&put)? {
             return Ok(Step::Refused(refusal));
         }
         let (revision, previous) = context.put(&put)?;
-        Ok(Step::Done(result(revision, previous)))
+        Ok(Step::Done(Applied::Put { revision, previous }))
     }
 }
 

@@ -105,7 +105,7 @@ impl Hint {
 
 /// `None` if the cell has a long key, or if `key` lacks the leaf's key prefix.
 #[inline]
-fn compare_with_cell(key: &[u8], leaf: &Node<'_>, index: usize) -> Option<Ordering> {
+pub(super) fn compare_with_cell(key: &[u8], leaf: &Node<'_>, index: usize) -> Option<Ordering> {
     Some(leaf.strip_key_prefix(key)?.cmp(leaf.short_key(index)?))
 }
 

@@ -4,22 +4,29 @@
 //! these waits overlap. The results are only [hints](super::hints), so the tree may change before they are used.
 
 use super::descent::{child, matching_node};
-use super::hints::{Hint, Hints};
+use super::hints::{Hint, Hints, compare_with_cell};
+use super::record::Record;
 use super::root::TreeRoot;
-use super::search::child_index;
+use super::search::{child_index, find};
 use crate::pages::node::{Node, Slot, head_of};
 use crate::pages::{PageBytes, Pages, Reference, Workspace, prefetch_ends, prefetch_lines};
+use arrayvec::ArrayVec;
+use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 
 /// The number of searches to interleave. A CPU core cannot wait for many more cache lines at once.
 pub(crate) const INTERLEAVED_KEYS: usize = 16;
 
-/// Stores a hint for each key, and prefetches the cache lines that writing the key needs. A key is skipped if a page on its path is
-/// not in memory or is corrupt.
+/// Tells from a key's record whether writing the key will change that record.
+pub(crate) type WillChange<'a> = dyn FnMut(Record<'_>) -> bool + 'a;
+
+/// Stores a hint for each of the first [`INTERLEAVED_KEYS`] keys, and prefetches the cache lines that writing the key needs. A key is
+/// skipped if a page on its path is not in memory or is corrupt.
 pub(crate) fn prepare_writes(
     (workspace, root, tree): (&Workspace, &TreeRoot, u8),
     keys: &[&[u8]],
     hints: &Hints,
+    mut will_change: Option<&mut WillChange<'_>>,
 ) {
     let pages = workspace.pages();
     let Some(Ok(page)) = (!root.is_empty()).then(|| pages.page(&root.reference)) else {
@@ -31,13 +38,15 @@ pub(crate) fn prepare_writes(
         reference: root.reference,
         page,
     };
-    let mut descents: Vec<_> = keys.iter().copied().map(start).collect();
+    let keys = keys.iter().copied().take(INTERLEAVED_KEYS);
+    let mut descents: ArrayVec<_, INTERLEAVED_KEYS> = keys.map(start).collect();
     for level in (1..=root.level).rev() {
-        descents.retain_mut(|descent| descent.choose_child(&pages, tree, level).is_some());
-        descents.retain_mut(|descent| descent.open_child(&pages).is_some());
+        descents.retain(|descent| descent.choose_child(&pages, tree, level).is_some());
+        descents.retain(|descent| descent.open_child(&pages).is_some());
     }
-    let mut searches = Vec::with_capacity(descents.len());
-    searches.extend(descents.iter().filter_map(|at| LeafSearch::new(at, tree)));
+
+    let searches = descents.iter().filter_map(|at| LeafSearch::new(at, tree));
+    let mut searches: ArrayVec<_, INTERLEAVED_KEYS> = searches.collect();
     while searches.iter().any(|search| search.length > 1) {
         searches.iter_mut().for_each(LeafSearch::halve);
     }
@@ -47,7 +56,16 @@ pub(crate) fn prepare_writes(
         hint.set(0, index);
         hints.set(tree, key, hint);
     }
+
+    // The cells are read only now, when all of them are on their way to the cache.
     for search in &searches {
+        if let Some(will_change) = &mut will_change
+            && search
+                .record(&pages)
+                .is_some_and(|record| !will_change(record))
+        {
+            continue;
+        }
         workspace.prefetch_copy(&search.leaf, search.index());
     }
 }
@@ -113,5 +131,15 @@ impl<'a> LeafSearch<'a> {
     /// The result, once `length` is 1.
     fn index(&self) -> usize {
         self.start + usize::from(self.is_below(self.start))
+    }
+
+    /// The key's record, once `length` is 1.
+    fn record(&self, pages: &Pages<'a>) -> Option<Record<'a>> {
+        let (key, index) = (self.descent.key, self.index());
+        let index = match compare_with_cell(key, &self.leaf, index) {
+            Some(Ordering::Equal) => index,
+            _ => find(&self.leaf, key, pages).ok()?.ok()?,
+        };
+        Record::of(pages, &self.leaf, index)
     }
 }

@@ -73,9 +73,10 @@ pub(crate) use omitted_keys::omitted_key_bytes;
 pub(crate) use record::BlobHandle;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
 pub(crate) use tree_end::TreeEnd;
+pub(crate) use view::sealed::Rooted;
 
 #[cfg(test)]
-pub(crate) use {root::TreeRoot, store::DENSE_LAYOUT_FORMAT, view::sealed::Rooted};
+pub(crate) use {root::TreeRoot, store::DENSE_LAYOUT_FORMAT};
 
 /// Keys up to this length are stored entirely in the tree's pages. For longer keys, only a prefix may be.
 pub(crate) const KEY_INLINE_LIMIT: usize = crate::pages::PAGE_BYTES / 8;

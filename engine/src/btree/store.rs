@@ -9,7 +9,7 @@ use super::editor::{Editor, LastInsert, Scratch};
 use super::hints::{Hints, SearchedTree};
 use super::insert::NewRecord;
 use super::insert_queue::InsertQueue;
-use super::interleaved::prepare_writes;
+use super::interleaved::{WillChange, prepare_writes};
 use super::reader::{Reader, Shared};
 use super::record::Record;
 use super::root::{Root, TreeRoot};
@@ -75,6 +75,9 @@ pub struct Store {
     revisions_end: Option<EndPath>,
     use_reserve: bool,
     shared: Arc<Shared>,
+    /// For each tree, how often a lookup, a prefetch or a change has walked down from its root.
+    #[cfg(test)]
+    walks: [std::cell::Cell<usize>; TreeId::COUNT],
 }
 
 impl Store {
@@ -151,6 +154,8 @@ impl Store {
             hints: Hints::default(),
             revisions_end: None,
             use_reserve: false,
+            #[cfg(test)]
+            walks: Default::default(),
         }
     }
 
@@ -200,6 +205,8 @@ impl Store {
     }
 
     pub(super) fn editor(&mut self, tree: TreeId) -> Editor<'_> {
+        #[cfg(test)]
+        self.walks[tree as usize].update(|walks| walks + 1);
         self.workspace.begin_operation();
         if tree == TreeId::Revisions {
             self.revisions_end = None;
@@ -254,8 +261,26 @@ impl Store {
 
     /// Makes the next reads and writes of these keys faster, and has no other effect. See [`prepare_writes`].
     pub(crate) fn prepare_keys(&self, tree: TreeId, keys: &[&[u8]]) {
-        let root = self.root.tree(tree);
-        prepare_writes((&self.workspace, root, tree as u8), keys, &self.hints);
+        self.prepare_records(tree, keys, None);
+    }
+
+    /// Like [`Store::prepare_keys`], and passes the existing records to `will_change`.
+    pub(crate) fn prepare_records(
+        &self,
+        tree: TreeId,
+        keys: &[&[u8]],
+        will_change: Option<&mut WillChange<'_>>,
+    ) {
+        #[cfg(test)]
+        self.walks[tree as usize].update(|walks| walks + keys.len());
+        let searched = (&self.workspace, self.root.tree(tree), tree as u8);
+        prepare_writes(searched, keys, &self.hints, will_change);
+    }
+
+    /// Returns the number of walks down `tree`, and resets it.
+    #[cfg(test)]
+    pub(crate) fn take_walks(&self, tree: TreeId) -> usize {
+        self.walks[tree as usize].take()
     }
 
     /// See [`Writer::insert_queued`](crate::rows::Writer::insert_queued).
@@ -349,6 +374,8 @@ impl Rooted for Store {
 
 impl View for Store {
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
+        #[cfg(test)]
+        self.walks[tree as usize].update(|walks| walks + 1);
         let pages = self.pages();
         let searched = SearchedTree {
             pages: &pages,

@@ -50,8 +50,12 @@ pub fn delete_range(request: &DeleteRange<'_>) -> Result<(), Refusal> {
 /// The first rule that the request breaks.
 pub fn txn(request: &Txn<'_>, max_operations: usize) -> Result<(), Refusal> {
     txn_operations(request, max_operations)?;
-    branch_writes(&request.success)?;
-    branch_writes(&request.failure)?;
+    for branch in [&request.success, &request.failure] {
+        // One operation cannot conflict with itself, unless it is a transaction.
+        if matches!(branch[..], [Operation::Txn(_)] | [_, _, ..]) {
+            branch_writes(branch)?;
+        }
+    }
     Ok(())
 }
 

@@ -44,6 +44,8 @@ pub struct Encoder {
     /// The unused part of the current chunk, and the size of that chunk.
     chunk: BytesMut,
     chunk_bytes: usize,
+    /// A stack of the tables whose vectors are not written yet.
+    tables: Vec<Table>,
     packer: Packer,
     /// `Some` while a command with packed values (see [`crate::value`]) is being written. It holds the number of bytes that the
     /// command may still compress.
@@ -70,6 +72,7 @@ impl Encoder {
             builder: FlatBufferBuilder::with_capacity(KEPT_BUFFER_BYTES),
             chunk: BytesMut::new(),
             chunk_bytes: 0,
+            tables: Vec::new(),
             packer: Packer::default(),
             allowance: None,
         }
@@ -107,6 +110,7 @@ impl Encoder {
             Ok(written) => written,
             Err(error) => {
                 self.builder.reset();
+                self.tables.clear();
                 return Err(error);
             }
         };
@@ -304,11 +308,11 @@ impl Encoder {
         }
         let failure = self.write_operations(&body.failure, depth)?;
         let success = self.write_operations(&body.success, depth)?;
-        let mut compares = Vec::with_capacity(body.compares.len());
         for compare in &body.compares {
-            compares.push(self.write_compare(compare));
+            let table = self.write_compare(compare);
+            self.tables.push(table);
         }
-        let compares = self.write_tables(&compares);
+        let compares = self.write_tables(body.compares.len());
         let builder = &mut self.builder;
         let start = builder.start_table();
         for (slot, tables) in [
@@ -328,15 +332,19 @@ impl Encoder {
         operations: &[Operation<'_>],
         depth: usize,
     ) -> Result<Option<Tables>, CommandError> {
-        let mut tables = Vec::with_capacity(operations.len());
         for operation in operations {
-            tables.push(self.write_operation(operation, depth)?);
+            let table = self.write_operation(operation, depth)?;
+            self.tables.push(table);
         }
-        Ok(self.write_tables(&tables))
+        Ok(self.write_tables(operations.len()))
     }
 
-    fn write_tables(&mut self, tables: &[Table]) -> Option<Tables> {
-        (!tables.is_empty()).then(|| self.builder.create_vector(tables))
+    /// Writes a vector of the last `count` tables, and removes them from the stack.
+    fn write_tables(&mut self, count: usize) -> Option<Tables> {
+        let start = self.tables.len() - count;
+        let vector = (count > 0).then(|| self.builder.create_vector(&self.tables[start..]));
+        self.tables.truncate(start);
+        vector
     }
 
     fn write_operation(

@@ -124,6 +124,44 @@ pub(super) fn in_record(record: Option<Record<'_>>, slot: Revision) -> Outcome<O
     Ok(split_record(record, &key, slot)?.metadata)
 }
 
+/// The position at which a slot is missing from a copy of its row.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap {
+    slot: Revision,
+    at: usize,
+}
+
+/// Reads the metadata in a slot, and copies the rest of its row to `row`. [`fill`] can then write the slot without another lookup.
+pub(super) fn open<'v>(
+    view: &'v impl View,
+    slot: Revision,
+    row: &mut Vec<u8>,
+) -> Outcome<(Option<&'v [u8]>, Gap)> {
+    let (key, index) = locate(slot);
+    let found = lookup(view, &key, index)?;
+    row.clear();
+    row.extend_from_slice(found.before);
+    row.extend_from_slice(found.after);
+    let at = found.before.len();
+    Ok((found.metadata, Gap { slot, at }))
+}
+
+/// Writes the metadata in a slot. `gap` and `row` come from [`open`], and the stored row must not have changed since.
+pub(super) fn fill(
+    store: &mut impl Writer,
+    gap: Gap,
+    metadata: &[u8],
+    row: &mut Vec<u8>,
+) -> Outcome<()> {
+    let (key, index) = locate(gap.slot);
+    let after = row.len() - gap.at;
+    row.push(index);
+    put_varint(row, metadata.len() as u64);
+    row.extend_from_slice(metadata);
+    row[gap.at..].rotate_left(after);
+    store.insert(TreeId::Facts, key.bytes(), &[], Some(row), true)
+}
+
 /// Writes the metadata in a slot, using `scratch` to build the row.
 pub(crate) fn put(
     store: &mut impl Writer,
@@ -131,15 +169,8 @@ pub(crate) fn put(
     metadata: &[u8],
     scratch: &mut Vec<u8>,
 ) -> Outcome<()> {
-    let (key, slot) = locate(slot);
-    let found = lookup(store, &key, slot)?;
-    scratch.clear();
-    scratch.extend_from_slice(found.before);
-    scratch.push(slot);
-    put_varint(scratch, metadata.len() as u64);
-    scratch.extend_from_slice(metadata);
-    scratch.extend_from_slice(found.after);
-    store.insert(TreeId::Facts, key.bytes(), &[], Some(scratch), true)
+    let (_, gap) = open(store, slot, scratch)?;
+    fill(store, gap, metadata, scratch)
 }
 
 /// Clears a slot, if it is occupied.

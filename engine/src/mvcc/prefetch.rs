@@ -1,17 +1,18 @@
 //! Page prefetching: predicts the rows that an operation will read, and finds the pages that are *missing*, that is, not in memory.
 //! [`warm_cache`] does the same for the CPU's cache.
 
-use super::history::{current_version, decode_revision_row, revision_of, stored_key_row};
+use super::history::{current_version, decode_revision_row, revision_of, slot_of, stored_key_row};
 use super::key_metadata;
 use super::pieces::{next_change, seek_change, touch_change};
 use super::revision::Revision;
 use super::revision_row::ChangeKind;
-use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Record, Store, TreeId, View};
+use crate::btree::{Cursor, Entry, INTERLEAVED_KEYS, Record, Rooted as _, Store, TreeId, View};
 use crate::command::{
     Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn, first_key,
 };
 use crate::lease;
 use crate::pages::{Outcome, PageAccessError, PageFault, prefetch_lines};
+use arrayvec::ArrayVec;
 
 /// After a page fault, a scan checks this many of the following rows for further missing pages.
 pub(crate) const PREFETCH_ROWS: u32 = 64;
@@ -62,11 +63,25 @@ pub fn prefetch_keys(
 /// Searches for the keys of the first few `commands` together, which is faster than one by one, and loads their rows into the CPU's
 /// cache. Returns the number of commands that it took. Call it again once those are applied. It affects only speed.
 pub fn warm_cache<'c>(store: &Store, commands: impl Iterator<Item = &'c [u8]>) -> usize {
-    let group: Vec<_> = commands.take(INTERLEAVED_KEYS).collect();
+    type Group<T> = ArrayVec<T, INTERLEAVED_KEYS>;
+    let group: Group<_> = commands.take(INTERLEAVED_KEYS).collect();
     group.iter().copied().for_each(prefetch_lines);
-    let mut keys = Vec::with_capacity(group.len());
-    keys.extend(group.iter().copied().filter_map(first_key));
-    store.prepare_keys(TreeId::Keys, &keys);
+    let keys: Group<_> = group.iter().copied().filter_map(first_key).collect();
+    if store.tree_root(TreeId::Facts).is_empty() {
+        store.prepare_keys(TreeId::Keys, &keys);
+        return group.len();
+    }
+
+    // In a large store, an update changes the key's slot in `facts` instead of its row in `keys`.
+    let mut rows = Group::new();
+    let mut note_slot = |record: Record<'_>| {
+        let slot = slot_of(record);
+        rows.extend(slot.map(key_metadata::row_key));
+        slot.is_none()
+    };
+    store.prepare_records(TreeId::Keys, &keys, Some(&mut note_slot));
+    let rows: Group<_> = rows.iter().map(AsRef::as_ref).collect();
+    store.prepare_keys(TreeId::Facts, &rows);
     group.len()
 }
 

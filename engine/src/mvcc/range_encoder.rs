@@ -45,6 +45,9 @@ pub struct RangeEncoder<'r> {
 }
 
 impl<'r> RangeEncoder<'r> {
+    /// An upper bound on the size of a response without its key-values.
+    pub const SUMMARY_BYTES: usize = 64;
+
     /// Creates an encoder. `total` is the number of keys in the range, if it is known; the keys beyond the limit are then not
     /// counted. A sort by value may hold `sort_value_bytes` of whole values, which it then need not read again.
     #[must_use]
@@ -144,6 +147,39 @@ impl<'r> RangeEncoder<'r> {
             Ok(())
         };
         self.search.step(view, request, point, budget, &mut keep)
+    }
+
+    /// Runs both phases of a request for a single key, and appends its key-value to `into`. Yields without appending if that would
+    /// take more than `max_bytes`.
+    ///
+    /// # Errors
+    /// As for [`find`](Self::find), having appended nothing.
+    pub fn encode_key<V: View>(
+        request: &RangeRequest<'_>,
+        (view, state): (&V, &State),
+        max_bytes: usize,
+        into: &mut Vec<u8>,
+    ) -> Outcome<Step<RangeSummary>> {
+        assert!(
+            request.range_end.is_empty(),
+            "the request must name one key"
+        );
+        let mut fits = true;
+        let mut append = |key: &[u8], version: &Version<'_>| {
+            let found = Found::new(key, version, request.keys_only);
+            let length = Self::encoded_length(&found.pair) as usize;
+            fits = length <= max_bytes;
+            if !fits {
+                return Ok(());
+            }
+            // Only a corrupt length can make the reservation fail, and the lookup of the value reports that.
+            let _ = into.try_reserve_exact(length.saturating_add(Self::SUMMARY_BYTES));
+            let version = found.lacks_value(u64::MAX).then_some(version);
+            append_key_value(view, &found.pair, version, into)
+        };
+        let (point, budget) = (ReadPoint::of(state), &mut Budget::unlimited());
+        let step = RangeSearch::default().step(view, request, point, budget, &mut append)?;
+        Ok(if fits { step } else { Step::Yield })
     }
 
     /// Runs a slice of the second phase, which appends the next piece of the response's `kvs` to `into`. The piece may be empty, and

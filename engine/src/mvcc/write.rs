@@ -12,9 +12,9 @@ pub(crate) use tombstones::{BatchedDelete, Tombstones};
 
 use super::digest::Mixer;
 use super::events::Events;
-use super::history::{current_version, decode_inline_key_row, is_visible, key_row, stored_key_row};
-use super::key_metadata;
-use super::key_row::{KeyRow, LiveFields, NewKeyRow, encode_slot};
+use super::history::{current_version, decode_inline_key_row, is_visible, key_row, row_in_slot};
+use super::key_metadata::{self, Gap};
+use super::key_row::{KeyRow, LiveFields, NewKeyRow, decode_slot, encode_slot};
 use super::key_value::KeyValue;
 use super::key_values::KeyValues;
 use super::ledger::{Replaced, Tallying};
@@ -40,6 +40,7 @@ pub(crate) struct Scratch {
     value: Vec<u8>,
     packed: Vec<u8>,
     lease_key: Vec<u8>,
+    /// A row of the key metadata tree (`facts`).
     metadata: Vec<u8>,
     /// The length of the value that the last change replaced, or `None` if its key did not exist.
     pub(crate) old_length: Option<u64>,
@@ -75,14 +76,17 @@ pub(crate) struct NewValue<'a> {
     pub(crate) value: Option<StoredValue<'a>>,
     /// `None` keeps the current lease.
     pub(crate) lease: Option<i64>,
+    /// The mod revision that the key must have, which is 0 if it must not exist.
+    pub(crate) expected: Option<i64>,
 }
 
-/// What a change does with the key's current value.
+/// The change for which a key is read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum OldValue {
+enum Purpose {
+    Put,
     /// The new version gets the same value, as for `ignore_value`.
-    Keep,
-    Discard,
+    PutOldValue,
+    Delete,
 }
 
 /// The key's state before a change.
@@ -124,6 +128,8 @@ struct KeyLookup {
     pushed: PushResult,
     /// The key's slot in the key metadata tree (`facts`), if it has one.
     slot: Option<Revision>,
+    /// Set if `scratch.metadata` holds the rest of that slot's row.
+    gap: Option<Gap>,
 }
 
 impl KeyLookup {
@@ -133,13 +139,14 @@ impl KeyLookup {
 }
 
 impl<W: Writer> Change<'_, W> {
-    /// Puts a key at `revision`. Appends the previous key-value to `previous`, if that is given.
+    /// Puts a key at `revision`. Appends the previous key-value to `previous`, if that is given. Returns false and changes
+    /// nothing if the key does not have the expected mod revision.
     pub(crate) fn put(
         &mut self,
         revision: Revision,
         new: NewValue<'_>,
         previous: Option<&mut KeyValues>,
-    ) -> Outcome<()> {
+    ) -> Outcome<bool> {
         match previous {
             None => self.try_put(revision, new, None),
             Some(previous) => {
@@ -180,13 +187,14 @@ impl<W: Writer> Change<'_, W> {
         revision: Revision,
         new: NewValue<'_>,
         previous: Option<&mut KeyValues>,
-    ) -> Outcome<()> {
-        let old_value = match new.value {
-            Some(_) => OldValue::Discard,
-            None => OldValue::Keep,
-        };
-        let lookup = self.read(revision, new.key, None, old_value, previous)?;
+    ) -> Outcome<bool> {
+        let purpose = new.value.map_or(Purpose::PutOldValue, |_| Purpose::Put);
+        let lookup = self.read(revision, new.key, None, purpose, previous)?;
         let live = lookup.live();
+        let modified = live.map_or(0, |live| live.modified.main);
+        if new.expected.is_some_and(|expected| expected != modified) {
+            return Ok(false);
+        }
 
         // The value may borrow from these buffers while the writes borrow `self`, so they are taken out until the end.
         let kept = std::mem::take(&mut self.scratch.value);
@@ -228,7 +236,7 @@ impl<W: Writer> Change<'_, W> {
 
         self.scratch.value = kept;
         self.scratch.packed = kept_packed;
-        outcome
+        outcome.map(|()| true)
     }
 
     /// Writes the rows of a put and records the event.
@@ -285,7 +293,7 @@ impl<W: Writer> Change<'_, W> {
         previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
         let known_row = batched.as_ref().and_then(|batched| batched.row);
-        let lookup = self.read(revision, key, known_row, OldValue::Discard, previous)?;
+        let lookup = self.read(revision, key, known_row, Purpose::Delete, previous)?;
         let Some(before) = lookup.live() else {
             return Ok(false);
         };
@@ -343,14 +351,14 @@ impl<W: Writer> Change<'_, W> {
     }
 
     /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The
-    /// encoded roots of the older version trees go to `scratch.spine`. With [`OldValue::Keep`], copies the old value to
+    /// encoded roots of the older version trees go to `scratch.spine`. With [`Purpose::PutOldValue`], copies the old value to
     /// `scratch.value`. `known_row` avoids the lookup of the key's row.
     fn read(
         &mut self,
         revision: Revision,
         key: &[u8],
         known_row: Option<&[u8]>,
-        old_value: OldValue,
+        purpose: Purpose,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<KeyLookup> {
         self.scratch.spine.clear();
@@ -358,10 +366,8 @@ impl<W: Writer> Change<'_, W> {
         self.scratch.packed.clear();
 
         let store = &*self.store;
-        let row = match known_row {
-            Some(row) => Some(decode_inline_key_row(store, key, row)?),
-            None => stored_key_row(store, key)?,
-        };
+        let (row, gap) = find_row(store, key, known_row, purpose, &mut self.scratch.metadata)?;
+
         // A compacted tombstone counts as no row, but the key keeps its slot until that row is removed.
         let slot = row.and_then(|row| row.slot);
         self.scratch.old_length = row.filter(|row| row.live).map(|row| row.value_length);
@@ -374,6 +380,7 @@ impl<W: Writer> Change<'_, W> {
                 before: None,
                 pushed: first,
                 slot,
+                gap,
             });
         };
         if row.modified >= revision {
@@ -381,7 +388,7 @@ impl<W: Writer> Change<'_, W> {
         }
 
         // Reading the old value may need further pages and decompression, so it is read only on request.
-        let keep_value = old_value == OldValue::Keep;
+        let keep_value = purpose == Purpose::PutOldValue;
         if let Some(version) = current_version(&row)
             && (keep_value || previous.is_some())
         {
@@ -418,6 +425,7 @@ impl<W: Writer> Change<'_, W> {
             before: Some(PreviousKeyState::new(&row)),
             pushed,
             slot,
+            gap,
         })
     }
 
@@ -476,7 +484,10 @@ impl<W: Writer> Change<'_, W> {
 
         // The slot is written before the row that refers to it, because that row determines whether the slot is current.
         if let Some(slot) = slot.filter(|_| is_live) {
-            key_metadata::put(self.store, slot, row, &mut self.scratch.metadata)?;
+            match lookup.gap {
+                Some(gap) => key_metadata::fill(self.store, gap, row, &mut self.scratch.metadata)?,
+                None => key_metadata::put(self.store, slot, row, &mut self.scratch.metadata)?,
+            }
             if was_live {
                 // The key's row already refers to the slot, so an update dirties no page of `keys`.
                 return Ok(());
@@ -505,6 +516,29 @@ impl<W: Writer> Change<'_, W> {
         self.store.remove(TreeId::LeaseKeys, row)?;
         Ok(())
     }
+}
+
+/// Reads the row of a key, even if it is a compacted tombstone. A put is about to replace the contents of the key's slot, so for a
+/// put this also copies the rest of that slot's row to `metadata`.
+fn find_row<'v>(
+    view: &'v impl View,
+    key: &[u8],
+    known_row: Option<&'v [u8]>,
+    purpose: Purpose,
+    metadata: &mut Vec<u8>,
+) -> Outcome<(Option<KeyRow<'v>>, Option<Gap>)> {
+    let inline = match known_row {
+        None => view.get(TreeId::Keys, key)?.map(|record| record.inline()),
+        known => known,
+    };
+    Ok(match (inline, inline.and_then(decode_slot)) {
+        (None, _) => (None, None),
+        (_, Some(slot)) if purpose != Purpose::Delete => {
+            let (contents, gap) = key_metadata::open(view, slot, metadata)?;
+            (Some(row_in_slot(key, slot, contents)?), Some(gap))
+        }
+        (Some(inline), _) => (Some(decode_inline_key_row(view, key, inline)?), None),
+    })
 }
 
 /// Validates a put against the view, and returns the reason to refuse it, if any.

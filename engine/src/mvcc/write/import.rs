@@ -1,6 +1,6 @@
 //! Imports a change from another store, keeping its revision and metadata.
 
-use super::{Change, OldValue};
+use super::{Change, Purpose};
 use crate::mvcc::etcd_records::EtcdRecord;
 use crate::mvcc::revision_row::{ChangeKind, NewRevisionRow};
 use crate::pages::Outcome;
@@ -19,7 +19,7 @@ impl<W: Writer> Change<'_, W> {
             is_tombstone,
             pair,
         } = *record;
-        let lookup = self.read(revision, pair.key, None, OldValue::Discard, None)?;
+        let lookup = self.read(revision, pair.key, None, Purpose::Put, None)?;
         let old_lease = lookup.live().map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,

@@ -2,7 +2,7 @@
 
 use super::{Member, Pair, Random, key_value};
 use crate::command::RangeRequest;
-use crate::mvcc::{PieceLimit, RangeEncoder, RangeSummary, State};
+use crate::mvcc::{PieceLimit, RangeEncoder, RangeSummary, State, Step};
 use crate::rows::put_varint;
 
 impl Member {
@@ -22,6 +22,10 @@ impl Member {
             put_varint(&mut expected, pair.encoded_length());
             pair.encode(&mut expected);
         }
+        if request.range_end.is_empty() {
+            self.encode_key(request, summary, &expected);
+        }
+
         let mut random = Random::new(self.random.next());
         let sort_value_bytes = *random.pick(&[0, 3000, usize::MAX]);
         let mut encoder = RangeEncoder::new(request, None, sort_value_bytes);
@@ -48,5 +52,18 @@ impl Member {
             step
         });
         assert!(done.is_ok() && encoded == expected, "{request:?}");
+    }
+
+    fn encode_key(&mut self, request: RangeRequest<'_>, summary: RangeSummary, expected: &[u8]) {
+        let mut encoded = Vec::new();
+        let found = self.read(|view, _| {
+            let at = (view, &State::load(view)?);
+            if let Some(too_few) = expected.len().checked_sub(1) {
+                let step = RangeEncoder::encode_key(&request, at, too_few, &mut encoded)?;
+                assert_eq!(step, Step::Yield);
+            }
+            RangeEncoder::encode_key(&request, at, expected.len(), &mut encoded)
+        });
+        assert!(found == Ok(summary) && encoded == expected, "{request:?}");
     }
 }
