@@ -110,7 +110,12 @@ impl Client {
         // With windows this large, the client never has to replenish them.
         let window = (1_u32 << 30).to_be_bytes();
         socket.write_all(http2::PREFACE)?;
-        socket.write_all(&frame(http2::SETTINGS, 0, 0, &[&[0, 4], &window[..]].concat()))?;
+        socket.write_all(&frame(
+            http2::SETTINGS,
+            0,
+            0,
+            &[&[0, 4], &window[..]].concat(),
+        ))?;
         socket.write_all(&frame(http2::WINDOW_UPDATE, 0, 0, &window))?;
 
         // As in real clients, the first call adds its fields to the HPACK table. Each starts with a zero byte, and contains no other.

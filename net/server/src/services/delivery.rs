@@ -17,13 +17,15 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleanup stops once the reactor has not been used for this many intervals.
 const IDLE_INTERVALS: u32 = 4;
 
-/// Spawns the delivery task, the periodic cleanup and the task that follows auth changes on the current reactor.
+/// Spawns the current reactor's tasks that deliver replies, send batches of writes, clean up and follow auth changes.
 pub(crate) fn spawn_delivery(
     handle: &Rc<SequencerHandle>,
     receiver: MailboxReceiver<ToReactor>,
     hub: &Rc<Hub>,
 ) {
     reactor::spawn(receive(Rc::clone(handle), receiver, Rc::clone(hub))).detach();
+    let sender = Rc::clone(handle);
+    reactor::spawn(async move { sender.send_batches().await }).detach();
     reactor::spawn(clean_up_periodically(Rc::clone(handle))).detach();
     reactor::spawn(follow_auth_changes(Rc::clone(handle))).detach();
     let handle = Rc::clone(handle);

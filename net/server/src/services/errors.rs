@@ -5,6 +5,8 @@
 
 use crate::protocols::grpc::{Code, Status};
 use crate::replica::failure::Failure;
+use crate::replica::sequencer::Outcome;
+use reeve_engine::apply::Applied;
 use reeve_engine::auth::AuthRefusal;
 use reeve_engine::command::Refusal;
 
@@ -271,6 +273,15 @@ impl From<Failure> for Status {
             Failure::Stopped => stopped(),
             Failure::Corrupt(_) => corrupt(),
         }
+    }
+}
+
+/// The status for an outcome that the caller did not expect: a failure, or the result of a different kind of command.
+pub(crate) fn unexpected(outcome: Outcome) -> Status {
+    match outcome {
+        Ok(Applied::TooLargeToAnswer) => applied_but_too_large(),
+        Ok(applied) => Status::internal(format!("unexpected command result: {applied:?}")),
+        Err(failure) => failure.into(),
     }
 }
 

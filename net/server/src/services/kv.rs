@@ -1,16 +1,15 @@
 //! The KV service: Range, RangeStream, Put, DeleteRange, Txn, Compact.
 
-use super::nested_txn::decode_txn;
-use super::operations::{Operations, count_txn};
+use super::errors::unexpected;
+use super::key_writes::KeyWrites;
+use super::nested_txn::TxnDecoder;
+use super::operations::Operations;
 use super::require_leader::check_leader;
-use super::write_message::WriteMessage;
-use super::write_response::{WriteRequest as _, WriteResponder, admit};
-use super::{convert, encode, errors, range};
-use crate::metrics::{begin_put, end_put};
+use super::write_response::WriteRequest;
+use super::{convert, encode, range};
 use crate::protocols::grpc::{self, RequestContext, Responder, Router, Status};
-use crate::replica::auth::Proposer;
 use crate::replica::failure::Failure;
-use crate::replica::sequencer::{Outcome, SequencerHandle};
+use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::Priority;
 use bytes::Bytes;
@@ -25,21 +24,26 @@ use std::rc::Rc;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    let put_handle = Rc::clone(handle);
-    router.unary_deferred(kv_methods::PUT, move |context, message, responder| {
-        put(&put_handle, &context, message, responder);
+    let service = Rc::new(WriteService {
+        handle: Rc::clone(handle),
+        writes: Rc::default(),
+        txn_decoder: TxnDecoder::default(),
     });
-    let delete_handle = Rc::clone(handle);
+    let puts = Rc::clone(&service);
+    router.unary_deferred(kv_methods::PUT, move |context, message, responder| {
+        puts.write::<pb::PutRequest>(&context, message, responder);
+    });
+    let deletes = Rc::clone(&service);
     router.unary_deferred(
         kv_methods::DELETE_RANGE,
         move |context, message, responder| {
-            delete_range(&delete_handle, &context, message, responder);
+            deletes.write::<pb::DeleteRangeRequest>(&context, message, responder);
         },
     );
-    let txn_handle = Rc::clone(handle);
     router.unary_deferred(kv_methods::TXN, move |context, message, responder| {
-        txn(&txn_handle, &context, message, responder);
+        service.txn(&context, message, responder);
     });
+
     let compact_handle = Rc::clone(handle);
     router.unary(kv_methods::COMPACT, move |context, message| {
         compact(Rc::clone(&compact_handle), context, message)
@@ -47,177 +51,47 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     range::register(router, handle);
 }
 
-/// Decodes the request of a call with a [`Responder`]. On failure, sends the error and returns `None`.
-fn decode<M: Message + Default>(
-    handle: &SequencerHandle,
-    context: &RequestContext,
-    message: Bytes,
-    responder: Responder,
-) -> Option<(M, Responder)> {
-    decode_by(grpc::decode::<M>, handle, context, message, responder)
+/// The methods that can change keys.
+struct WriteService {
+    handle: Rc<SequencerHandle>,
+    writes: Rc<KeyWrites>,
+    txn_decoder: TxnDecoder,
 }
 
-fn decode_by<M>(
-    decode: impl FnOnce(Bytes) -> Result<M, Status>,
-    handle: &SequencerHandle,
-    context: &RequestContext,
-    message: Bytes,
-    responder: Responder,
-) -> Option<(M, Responder)> {
-    let decoded = check_leader(handle, context).and_then(|()| decode(message));
-    match decoded {
-        Ok(request) => Some((request, responder)),
-        Err(status) => {
-            responder.finish(Err(status));
-            None
+impl WriteService {
+    /// Serves a put or a delete.
+    fn write<R: WriteRequest + Message + Default>(
+        &self,
+        context: &RequestContext,
+        message: Bytes,
+        responder: Responder,
+    ) {
+        let WriteService { handle, writes, .. } = self;
+        match check_leader(handle, context).and_then(|()| grpc::decode::<R>(message)) {
+            Ok(request) => writes.serve(handle, context, &request, &request.body(), responder),
+            Err(status) => responder.finish(Err(status)),
         }
     }
-}
 
-fn put(
-    handle: &Rc<SequencerHandle>,
-    context: &RequestContext,
-    message: Bytes,
-    responder: Responder,
-) {
-    let Some((request, responder)) = decode::<pb::PutRequest>(handle, context, message, responder)
-    else {
-        return;
-    };
-
-    // A put that reads the previous key-value also counts as a range.
-    let operations = Operations {
-        puts: 1,
-        ranges: u64::from(request.prev_kv || request.ignore_value || request.ignore_lease),
-        ..Operations::default()
-    };
-
-    // The sequencer cannot wait for memory while it applies the put, so the memory for the response is reserved first.
-    let body = request.body();
-    admit(
-        handle,
-        context,
-        &request,
-        &body,
-        responder,
-        move |handle, context, body, responder| {
-            propose_put(handle, context, body, responder, operations);
-        },
-    );
-}
-
-/// Proposes a put, and responds once it is applied.
-#[inline]
-fn propose_put(
-    handle: &Rc<SequencerHandle>,
-    context: &RequestContext,
-    body: &Body<'_>,
-    responder: WriteResponder,
-    operations: Operations,
-) {
-    begin_put();
-    let reply_handle = Rc::clone(handle);
-    let waiter = move |outcome: Outcome| {
-        let response = match outcome {
-            Ok(Applied::Put { revision, previous }) => {
-                operations.count();
-                let header = reply_handle.header(revision);
-                Ok(WriteMessage::put(&header, previous))
-            }
-            other => Err(unexpected(other)),
+    fn txn(&self, context: &RequestContext, message: Bytes, responder: Responder) {
+        let WriteService { handle, writes, .. } = self;
+        let decode = |()| (self.txn_decoder).decode(message, handle.settings.txn_operations);
+        let request = match check_leader(handle, context).and_then(decode) {
+            Ok(request) => request,
+            Err(status) => return responder.finish(Err(status)),
         };
-        responder.finish(&reply_handle, response);
-        end_put();
-    };
-    handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
-}
 
-fn delete_range(
-    handle: &Rc<SequencerHandle>,
-    context: &RequestContext,
-    message: Bytes,
-    responder: Responder,
-) {
-    let Some((request, responder)) =
-        decode::<pb::DeleteRangeRequest>(handle, context, message, responder)
-    else {
-        return;
-    };
-    let operations = Operations {
-        deletes: 1,
-        ranges: u64::from(request.prev_kv),
-        ..Operations::default()
-    };
-    let body = request.body();
-    admit(
-        handle,
-        context,
-        &request,
-        &body,
-        responder,
-        move |handle, context, body, responder| {
-            let reply_handle = Rc::clone(handle);
-            let waiter = move |outcome: Outcome| {
-                let response = match outcome {
-                    Ok(Applied::DeleteRange {
-                        revision,
-                        deleted,
-                        previous,
-                    }) => {
-                        operations.count();
-                        let header = reply_handle.header(revision);
-                        Ok(WriteMessage::delete_range(&header, deleted, previous))
-                    }
-                    other => Err(unexpected(other)),
-                };
-                responder.finish(&reply_handle, response);
-            };
-            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
-        },
-    );
-}
-
-fn txn(
-    handle: &Rc<SequencerHandle>,
-    context: &RequestContext,
-    message: Bytes,
-    responder: Responder,
-) {
-    let decode = |message| decode_txn(message, handle.settings.txn_operations);
-    let Some((request, responder)) = decode_by(decode, handle, context, message, responder) else {
-        return;
-    };
-    let mut command = convert::txn(&request);
-    if is_planted(Bug::GuardedPutUnconditional) && command.success.len() == 1 {
-        command.compares.clear();
+        let mut command = convert::txn(&request);
+        if is_planted(Bug::GuardedPutUnconditional) && command.success.len() == 1 {
+            command.compares.clear();
+        }
+        let body = Body::Txn(command);
+        if range::is_local_read(handle, &body) {
+            return range::read_only_txn(handle, context, request, responder);
+        }
+        writes.serve(handle, context, &request, &body, responder);
+        self.txn_decoder.recycle(request);
     }
-    let compares = command.compares.len();
-    let body = Body::Txn(command);
-    if range::is_local_read(handle, &body) {
-        range::read_only_txn(handle, context, request, responder);
-        return;
-    }
-    admit(
-        handle,
-        context,
-        &request,
-        &body,
-        responder,
-        move |handle, context, body, responder| {
-            let reply_handle = Rc::clone(handle);
-            let waiter = move |outcome: Outcome| {
-                let response = match outcome {
-                    Ok(Applied::Txn { revision, result }) => {
-                        count_txn(compares, &result);
-                        Ok(WriteMessage::txn(&reply_handle.header(revision), result))
-                    }
-                    other => Err(unexpected(other)),
-                };
-                responder.finish(&reply_handle, response);
-            };
-            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
-        },
-    );
 }
 
 async fn compact(
@@ -267,13 +141,4 @@ async fn revision_if_jumped_to(
     let (state, bump) = read.await?;
     let has_jumped = state.compacted == target && bump.is_some_and(|bump| bump.main == target);
     Ok(has_jumped.then_some(state.revision))
-}
-
-/// The status for an outcome that the caller did not expect: a failure, or the result of a different kind of command.
-pub(crate) fn unexpected(outcome: Outcome) -> Status {
-    match outcome {
-        Ok(Applied::TooLargeToAnswer) => errors::applied_but_too_large(),
-        Ok(applied) => Status::internal(format!("unexpected command result: {applied:?}")),
-        Err(failure) => failure.into(),
-    }
 }

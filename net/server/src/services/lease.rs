@@ -1,7 +1,7 @@
 //! The Lease service.
 
+use super::errors::unexpected;
 use super::keep_alive::{header, keep_alive, leader_error, query_leader, query_with_stamp};
-use super::kv::unexpected;
 use super::require_leader::{check_leader, with_leader};
 use super::{encode, errors};
 use crate::metrics::{Count, DurationHistogram, count, observe};

@@ -1,7 +1,7 @@
 //! The Lock service: distributed mutexes.
 
 use super::errors;
-use super::kv::unexpected;
+use super::errors::unexpected;
 use super::queues::{LockElectionContext, Queue, charge_name};
 use crate::protocols::grpc::{Code, RequestContext, Router, ServingCharge, Status};
 use crate::replica::auth::Proposer;

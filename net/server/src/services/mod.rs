@@ -16,6 +16,7 @@ mod failover;
 mod health;
 mod journal;
 mod keep_alive;
+mod key_writes;
 mod kv;
 mod lease;
 mod lock;

@@ -5,10 +5,11 @@
 
 use crate::protocols::grpc::{Status, decode};
 use bytes::{Buf, Bytes};
-use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::{DecodeError, Message as _};
 use reeve_api::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
 use reeve_engine::command::{MAX_TXN_DEPTH, Refusal};
+use std::cell::Cell;
 
 /// Numbers of `TxnRequest.compare`, `TxnRequest.success`, `TxnRequest.failure` and `RequestOp.request_txn`.
 const COMPARE: u32 = 1;
@@ -28,8 +29,38 @@ const EXCESS_OPERATIONS: usize = 1024;
 /// nesting.
 const COUNTED_DEPTH: usize = 100;
 
-/// Decodes a transaction that may have up to `max_operations` (`--max-txn-ops`) operations.
-pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
+/// A request is reused only if none of its lists has space for more elements than this.
+const KEPT_OPERATIONS: usize = 8;
+
+/// Decodes transactions into the lists of an earlier one, so that a small one needs no allocation.
+#[derive(Default)]
+pub(super) struct TxnDecoder(Cell<TxnRequest>);
+
+impl TxnDecoder {
+    /// Decodes a transaction that may have up to `max_operations` (`--max-txn-ops`) operations.
+    pub(super) fn decode(
+        &self,
+        message: Bytes,
+        max_operations: usize,
+    ) -> Result<TxnRequest, Status> {
+        let mut request = self.0.take();
+        if message.len() <= PRECOUNT_THRESHOLD_BYTES && request.merge(message.clone()).is_ok() {
+            return Ok(request);
+        }
+        decode_txn(message, max_operations)
+    }
+
+    /// Takes back a request that is no longer needed.
+    pub(super) fn recycle(&self, mut request: TxnRequest) {
+        let branches = request.success.capacity().max(request.failure.capacity());
+        if request.compare.capacity().max(branches) <= KEPT_OPERATIONS {
+            request.clear();
+            self.0.set(request);
+        }
+    }
+}
+
+fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
     if message.len() > PRECOUNT_THRESHOLD_BYTES
         && has_too_many_operations(
             &message,
@@ -178,7 +209,6 @@ fn decode_operation(message: Bytes, levels_left: usize) -> Result<RequestOp, Sta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prost::Message as _;
     use reeve_api::etcdserverpb::{Compare, PutRequest};
 
     fn put(key: &'static [u8]) -> RequestOp {
@@ -239,6 +269,22 @@ mod tests {
             (within(with(128 + EXCESS_OPERATIONS)), false),
         ] {
             assert_eq!(decode_txn(txn.encode_to_vec().into(), 128).is_ok(), fits);
+        }
+    }
+
+    #[test]
+    fn a_request_leaves_nothing_in_the_next_one() {
+        let decoder = TxnDecoder::default();
+        let mut truncated = nested(1).encode_to_vec();
+        truncated.pop();
+        for levels in [2, 0, 60, 1, 1] {
+            let txn = nested(levels);
+            let decoded = decoder.decode(txn.encode_to_vec().into(), 128).unwrap();
+            assert!(decoded == txn, "{levels} levels");
+            decoder.recycle(decoded);
+            if levels == 1 {
+                assert!(decoder.decode(truncated.clone().into(), 128).is_err());
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 //! Each client creates one key under the lock's or election's name, attached to a lease. The client with the oldest key holds the
 //! lock or is the leader. Every other client watches only the key before its own, so a release wakes one waiter instead of all.
 
-use super::kv::unexpected;
+use super::errors::unexpected;
 use super::lease::{LeaseIds, grant_lease};
 use super::range::read_key_values;
 use super::require_leader::check_leader;

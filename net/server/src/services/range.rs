@@ -23,7 +23,7 @@ use crate::replica::sequencer::SequencerHandle;
 use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor::{self, yield_to_requests};
 use bytes::Bytes;
-use found::{FoundRange, RECORDS_PER_SLICE};
+use found::{FoundRange, RECORDS_PER_SLICE, encode_key};
 use pieces::{Segment, respond};
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb;
@@ -85,7 +85,7 @@ fn range(
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
     let short_path = if tries_now {
         match try_at_once(handle, remaining, context, &request) {
-            Some(outcome) => return responder.finish(outcome),
+            Some(outcome) => return finish(handle, responder, outcome),
             None => ShortPath::Failed,
         }
     } else {
@@ -126,7 +126,7 @@ fn try_at_once(
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
-) -> Option<Result<Bytes, Status>> {
+) -> Option<Result<Vec<u8>, Status>> {
     if handle.published.check_serving().is_err() {
         return Some(Err(errors::stopped()));
     }
@@ -140,30 +140,49 @@ fn try_at_once(
     let view = store.view();
     let converted = convert::range(request);
     let needs = [Need::Read(converted.interval())];
-    let mut range = FoundRange::new(converted, None);
-    let mut message = Vec::new();
+    let mut message = handle.response_buffer.take();
     let step = handle
         .access
         .with_permission(&view, context, &needs, |view| {
             let at = (view, &store.state(view)?);
+            if converted.range_end.is_empty() {
+                return encode_key(&converted, at, &mut message);
+            }
+            let mut range = FoundRange::new(converted, None);
             let step = range.find(at, UNPINNED_RECORDS, |_| {})?;
-            if matches!(step, Step::Done(_)) && range.fits_in_memory(0) {
+            let Step::Done(summary) = step else {
+                return Ok(step);
+            };
+            if range.fits_in_memory(0) {
                 range.encode(at, &mut message)?;
             }
+            // The message is incomplete if the values are too large for one slice.
+            if message.len() != range.bytes {
+                return Ok(Step::Yield);
+            }
+            remaining.record(&converted, &summary, range.last_key.as_deref());
             Ok(step)
         });
 
-    // The message is incomplete if the values were too large for one slice. The caller then repeats the read with a pin, which also
-    // loads missing pages and reports corruption.
+    // The caller repeats an unfinished read with a pin, which also loads missing pages and reports corruption.
     match step {
-        Ok(Step::Done(summary)) if message.len() == range.bytes => {
-            remaining.record(&converted, &summary, range.last_key.as_deref());
+        Ok(Step::Done(summary)) => {
             watch::report_read(context, request, summary.revision);
             encode::put_range_summary(&handle.header(summary.revision), &summary, &mut message);
-            Some(Ok(message.into()))
+            Some(Ok(message))
         }
         Ok(Step::Refused(refusal)) => Some(Err(refusal.into())),
-        _ => None,
+        Ok(Step::Yield) | Err(_) => None,
+    }
+}
+
+/// Sends the outcome of [`try_at_once`].
+fn finish(handle: &SequencerHandle, responder: Responder, outcome: Result<Vec<u8>, Status>) {
+    match outcome {
+        Ok(message) => handle
+            .response_buffer
+            .set(responder.finish_reusing(message)),
+        Err(status) => responder.finish(Err(status)),
     }
 }
 
@@ -195,7 +214,7 @@ async fn range_in_task(
     if short_path == ShortPath::NotTried
         && let Some(outcome) = try_at_once(handle, remaining, context, request)
     {
-        return responder.finish(outcome);
+        return finish(handle, responder, outcome);
     }
 
     let begun = Instant::now();

@@ -167,23 +167,23 @@ struct DeleteCount {
 
 #[derive(Clone, PartialEq, Message)]
 struct TxnResponses {
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    responses: Vec<Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    responses: Vec<()>,
 }
 
-fn decode_response<M: Message + Default>(message: &Bytes) -> M {
-    M::decode(message.clone()).unwrap_or_default()
+fn decode_response<M: Message + Default>(message: &[u8]) -> M {
+    M::decode(message).unwrap_or_default()
 }
 
-fn range_count(message: &Bytes) -> i64 {
+fn range_count(message: &[u8]) -> i64 {
     decode_response::<RangeCount>(message).count
 }
 
-fn deleted_count(message: &Bytes) -> i64 {
+fn deleted_count(message: &[u8]) -> i64 {
     decode_response::<DeleteCount>(message).deleted
 }
 
-fn operation_count(message: &Bytes) -> i64 {
+fn operation_count(message: &[u8]) -> i64 {
     decode_response::<TxnResponses>(message).responses.len() as i64
 }
 
@@ -404,9 +404,9 @@ mod tests {
             responses: vec![pb::ResponseOp::default(); 5],
             ..Default::default()
         };
-        assert_eq!(range_count(&ranged.encode_to_vec().into()), 3);
-        assert_eq!(deleted_count(&deleted.encode_to_vec().into()), 4);
-        assert_eq!(operation_count(&transacted.encode_to_vec().into()), 5);
+        assert_eq!(range_count(&ranged.encode_to_vec()), 3);
+        assert_eq!(deleted_count(&deleted.encode_to_vec()), 4);
+        assert_eq!(operation_count(&transacted.encode_to_vec()), 5);
     }
 
     #[test]

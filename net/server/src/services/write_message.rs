@@ -5,7 +5,6 @@
 
 use super::encode::{delimited, delimited_length, put_header, put_length, put_number};
 use crate::runtime::budget::UNRESERVED_BYTES;
-use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::mvcc::{KeyValues, OperationResult, TxnResult};
@@ -13,7 +12,7 @@ use reeve_engine::mvcc::{KeyValues, OperationResult, TxnResult};
 /// Enough for a header and a few numbers.
 const INITIAL_BYTES: usize = 64;
 
-/// An encoded response.
+/// An encoded response. Each constructor takes the empty buffer to build it in.
 pub(super) struct WriteMessage {
     /// The message without `lists`.
     bytes: Vec<u8>,
@@ -31,22 +30,31 @@ struct List {
 impl WriteMessage {
     /// `PutResponse`.
     #[inline]
-    pub(super) fn put(header: &ResponseHeader, previous: Option<KeyValues>) -> Self {
-        let mut message = Self::new(header);
+    pub(super) fn put(
+        buffer: Vec<u8>,
+        header: &ResponseHeader,
+        previous: Option<KeyValues>,
+    ) -> Self {
+        let mut message = Self::new(buffer, header);
         message.append_put(previous);
         message
     }
 
     /// `DeleteRangeResponse`.
-    pub(super) fn delete_range(header: &ResponseHeader, deleted: i64, previous: KeyValues) -> Self {
-        let mut message = Self::new(header);
+    pub(super) fn delete_range(
+        buffer: Vec<u8>,
+        header: &ResponseHeader,
+        deleted: i64,
+        previous: KeyValues,
+    ) -> Self {
+        let mut message = Self::new(buffer, header);
         message.append_delete(deleted, previous);
         message
     }
 
     /// `TxnResponse`.
-    pub(super) fn txn(header: &ResponseHeader, result: TxnResult) -> Self {
-        let mut message = Self::new(header);
+    pub(super) fn txn(buffer: Vec<u8>, header: &ResponseHeader, result: TxnResult) -> Self {
+        let mut message = Self::new(buffer, header);
         message.append_txn(result);
         message
     }
@@ -58,9 +66,9 @@ impl WriteMessage {
 
     /// The whole message, if it is small enough to be sent without a reservation.
     #[inline]
-    pub(super) fn into_small(self) -> Result<Bytes, Self> {
+    pub(super) fn into_small(self) -> Result<Vec<u8>, Self> {
         if self.lists.is_empty() && self.bytes.len() <= UNRESERVED_BYTES {
-            Ok(self.bytes.into())
+            Ok(self.bytes)
         } else {
             Err(self)
         }
@@ -94,8 +102,8 @@ impl WriteMessage {
     }
 
     #[inline]
-    fn new(header: &ResponseHeader) -> Self {
-        let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+    fn new(mut bytes: Vec<u8>, header: &ResponseHeader) -> Self {
+        bytes.reserve(INITIAL_BYTES);
         put_header(header, &mut bytes);
         Self {
             bytes,
@@ -277,7 +285,7 @@ mod tests {
         }
         assert_eq!(
             message.into_small().ok(),
-            (expected.len() <= UNRESERVED_BYTES).then(|| expected.into())
+            (expected.len() <= UNRESERVED_BYTES).then_some(expected)
         );
     }
 
@@ -337,7 +345,7 @@ mod tests {
     fn puts_and_deletes_match_prost() {
         let header = Some(HEADER);
         check(
-            WriteMessage::put(&HEADER, None),
+            WriteMessage::put(Vec::new(), &HEADER, None),
             &pb::PutResponse {
                 header,
                 prev_kv: None,
@@ -347,11 +355,11 @@ mod tests {
             let (one, all) = (list(deleted.min(1), bytes), list(deleted, bytes));
             let (prev_kv, prev_kvs) = (owned_list(&one).pop(), owned_list(&all));
             check(
-                WriteMessage::put(&HEADER, Some(one)),
+                WriteMessage::put(Vec::new(), &HEADER, Some(one)),
                 &pb::PutResponse { header, prev_kv },
             );
             check(
-                WriteMessage::delete_range(&HEADER, deleted, all),
+                WriteMessage::delete_range(Vec::new(), &HEADER, deleted, all),
                 &pb::DeleteRangeResponse {
                     header,
                     deleted,
@@ -391,7 +399,7 @@ mod tests {
                 ];
                 txn = TxnResult { succeeded, results };
                 check(
-                    WriteMessage::txn(&HEADER, txn.clone()),
+                    WriteMessage::txn(Vec::new(), &HEADER, txn.clone()),
                     &nested_txn(HEADER, &txn),
                 );
             }

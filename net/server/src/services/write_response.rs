@@ -25,6 +25,7 @@ use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn
 use reeve_engine::mvcc::FlatOperation;
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Instant;
 
 /// A decoded request that changes keys.
 pub(super) trait WriteRequest: Clone + 'static {
@@ -54,6 +55,8 @@ impl WriteRequest for pb::TxnRequest {
 pub(super) struct WriteResponder {
     responder: Responder,
     permit: Permit,
+    /// When the write was allowed to be proposed.
+    pub(super) admitted_at: Instant,
 }
 
 enum Permit {
@@ -79,7 +82,12 @@ pub(super) fn admit(
     propose: impl FnOnce(&Rc<SequencerHandle>, &RequestContext, &Body<'_>, WriteResponder) + 'static,
 ) {
     if let Some(permit) = immediate_permit(handle, body) {
-        return propose(handle, context, body, WriteResponder { responder, permit });
+        let responder = WriteResponder {
+            admitted_at: responder.started_at(),
+            responder,
+            permit,
+        };
+        return propose(handle, context, body, responder);
     }
 
     // `body` borrows from the caller's request, so the task builds its own from a clone.
@@ -90,12 +98,14 @@ pub(super) fn admit(
         let body = request.body();
         let permit = wait_for_permit(&handle, &context, &body, &responder);
         match permit.await {
-            Ok(permit) => propose(
-                &handle,
-                &context,
-                &body,
-                WriteResponder { responder, permit },
-            ),
+            Ok(permit) => {
+                let responder = WriteResponder {
+                    responder,
+                    permit,
+                    admitted_at: Instant::now(),
+                };
+                propose(&handle, &context, &body, responder);
+            }
             Err(status) => responder.finish(Err(status)),
         }
     })
@@ -287,13 +297,15 @@ impl WriteResponder {
     /// Sends the response. A large response keeps its reservation until the client has read it.
     #[inline]
     pub(super) fn finish(self, handle: &SequencerHandle, outcome: Result<WriteMessage, Status>) {
-        let WriteResponder { responder, permit } = self;
+        let WriteResponder {
+            responder, permit, ..
+        } = self;
         if let Some(took) = handle.queue_time() {
             responder.record_stage(Stage::Queue, took);
         }
         responder.record_stage(Stage::Apply, handle.apply_duration());
         match outcome.map(WriteMessage::into_small) {
-            Ok(Ok(small)) => responder.finish(Ok(small)),
+            Ok(Ok(small)) => handle.response_buffer.set(responder.finish_reusing(small)),
             Ok(Err(large)) => finish_large(responder, permit, large),
             Err(status) => responder.finish(Err(status)),
         }

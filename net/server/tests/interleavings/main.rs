@@ -96,7 +96,7 @@ fn send_lazily_during_fsyncs() {
         client: 2 * ITEMS,
     });
     for sender in [sender.clone(), sender] {
-        thread::spawn(move || (0..ITEMS).for_each(|item| sender.send_lazily(item).unwrap()));
+        thread::spawn(move || (0..ITEMS).for_each(|item| sender.send_lazily(item, 1).unwrap()));
     }
 
     let mut received = 0;

@@ -57,6 +57,14 @@ pub(crate) type CallId = reeve_http2::StreamHandle;
 pub(crate) trait CallTransport {
     /// Ends the call with an optional last message and the trailers.
     fn finish(&self, call: CallId, outcome: Result<Option<Bytes>, Status>);
+    /// Like `finish` with a message, for one that the caller keeps.
+    fn finish_with_copy(&self, call: CallId, message: &[u8]) {
+        self.finish(call, Ok(Some(Bytes::copy_from_slice(message))));
+    }
+    /// Copies a whole message to the output, if it need not wait. Returns false if nothing was sent.
+    fn try_send(&self, _call: CallId, _message: &[&[u8]]) -> bool {
+        false
+    }
     /// Queues bytes of the response body, after a message prefix if one is given.
     fn send(
         &self,
@@ -181,6 +189,12 @@ impl Responder {
         timer.map_or(Duration::ZERO, |timer| timer.read_index_wait.get())
     }
 
+    /// When the handler began.
+    pub(crate) fn started_at(&self) -> Instant {
+        let timer = self.timer.as_ref();
+        timer.map_or_else(Instant::now, |timer| timer.started_at)
+    }
+
     /// Marks the call as a read-only transaction, for the metrics.
     pub(crate) fn mark_read_only(&mut self) {
         if let Some(timer) = &mut self.timer {
@@ -238,25 +252,44 @@ impl Responder {
 
     /// Sends the response: one encoded message, or an error. Never blocks; the write is batched with others.
     pub(crate) fn finish(mut self, outcome: Result<Bytes, Status>) {
-        let outcome = match outcome {
-            Ok(message) if message.len() > SMALL_RESPONSE_BYTES => {
-                return self.finish_large(message);
+        match outcome {
+            Ok(message) if message.len() > SMALL_RESPONSE_BYTES => self.finish_large(message),
+            Ok(message) => {
+                if let Some(transport) = self.end(Ok(&message)) {
+                    transport.finish(self.call, Ok(Some(message)));
+                }
             }
-            outcome => outcome,
-        };
-
-        self.stop_timer(match &outcome {
-            Ok(message) => CallOutcome::Message(message),
-            Err(status) => CallOutcome::Failure(status.code),
-        });
-        if let Some(transport) = self.transport.take() {
-            match &outcome {
-                Ok(message) => self.counts.end_with_message(message.len()),
-                Err(status) => self.counts.end(status.code),
+            Err(status) => {
+                if let Some(transport) = self.end(Err(status.code)) {
+                    transport.finish(self.call, Err(status));
+                }
             }
-            transport.release_request(self.request_bytes.get());
-            finish_message(&*transport, self.call, outcome);
         }
+    }
+
+    /// Like [`finish`](Self::finish). Returns an empty buffer, which is that of `message` if it is small enough to keep.
+    pub(crate) fn finish_reusing(mut self, mut message: Vec<u8>) -> Vec<u8> {
+        if message.capacity() > SMALL_RESPONSE_BYTES {
+            self.finish(Ok(message.into()));
+            return Vec::new();
+        }
+        if let Some(transport) = self.end(Ok(&message)) {
+            transport.finish_with_copy(self.call, &message);
+        }
+        message.clear();
+        message
+    }
+
+    /// Ends the measurements of a call with a small response or an error. Returns the transport that is to send it.
+    fn end(&mut self, outcome: Result<&[u8], Code>) -> Option<Rc<dyn CallTransport>> {
+        self.stop_timer(outcome.map_or_else(CallOutcome::Failure, CallOutcome::Message));
+        let transport = self.transport.take()?;
+        match outcome {
+            Ok(message) => self.counts.end_with_message(message.len()),
+            Err(code) => self.counts.end(code),
+        }
+        transport.release_request(self.request_bytes.get());
+        Some(transport)
     }
 
     /// Sends a response that may have to wait for the client's flow-control window.
@@ -267,7 +300,8 @@ impl Responder {
         };
         let sending = self.begin_sending(message.len());
         transport.release_request(self.request_bytes.get());
-        finish_message(&*transport, self.call, Ok(message.clone()));
+        let checked = check_length(message.len());
+        transport.finish(self.call, checked.map(|()| Some(message.clone())));
         sending.end_when_sent(transport, self.call, CallOutcome::Message(&message));
     }
 
@@ -387,14 +421,6 @@ impl std::fmt::Debug for Responder {
             .field("call", &self.call)
             .finish_non_exhaustive()
     }
-}
-
-fn finish_message(transport: &dyn CallTransport, call: CallId, outcome: Result<Bytes, Status>) {
-    let outcome = match outcome {
-        Ok(message) => check_length(message.len()).map(|()| Some(message)),
-        Err(status) => Err(status),
-    };
-    transport.finish(call, outcome);
 }
 
 /// Rejects a response that is too large for gRPC.
@@ -545,6 +571,15 @@ impl ResponseSink {
         self.record_sent(message.len());
         self.transport
             .send(self.call, Some(message_prefix(length)), message)
+    }
+
+    /// Sends the concatenation of `pieces` as one message, unless that would have to wait. Returns whether it was sent.
+    pub(crate) fn try_push(&self, pieces: &[&[u8]]) -> bool {
+        let is_sent = self.transport.try_send(self.call, pieces);
+        if is_sent {
+            self.record_sent(pieces.iter().map(|piece| piece.len()).sum());
+        }
+        is_sent
     }
 
     /// Begins a message of `length` bytes with `first`. [`push_piece`](Self::push_piece) must supply the rest before any other

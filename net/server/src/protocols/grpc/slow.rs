@@ -54,7 +54,7 @@ pub(crate) const SHORT_STAGE: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CallOutcome<'a> {
     /// A complete response message.
-    Message(&'a Bytes),
+    Message(&'a [u8]),
     /// A response message of this many bytes that is produced in pieces.
     Pieces(usize),
     /// An error.
@@ -83,7 +83,7 @@ pub(super) struct Timer {
     context: RequestContext,
     request: Option<Bytes>,
     request_bytes: usize,
-    started_at: Instant,
+    pub(super) started_at: Instant,
     stages: RefCell<Vec<(Stage, Duration)>>,
     pub(super) page_wait: Cell<Duration>,
     pub(super) read_index_wait: Cell<Duration>,

@@ -21,6 +21,35 @@ const MAX_COMPRESSED_BYTES: usize = 256 * 1024;
 impl Calls {
     /// Ends a call with an optional last message and the trailers.
     pub(super) fn finish(&mut self, id: CallId, outcome: Result<Option<Bytes>, Status>) {
+        if !matches!(&outcome, Ok(Some(message)) if self.try_respond(id, message)) {
+            self.finish_in_queue(id, outcome);
+        }
+    }
+
+    /// Ends a call with a last message, which needs a buffer of its own only if it has to wait.
+    pub(super) fn finish_with_copy(&mut self, id: CallId, message: &[u8]) {
+        if !self.try_respond(id, message) {
+            self.finish_in_queue(id, Ok(Some(Bytes::copy_from_slice(message))));
+        }
+    }
+
+    /// Copies a unary response straight to the output, if flow control accepts it whole. Returns whether that has ended the call.
+    fn try_respond(&mut self, id: CallId, message: &[u8]) -> bool {
+        let is_untouched = self.table.get(id).is_some_and(|call| {
+            let outgoing = &call.outgoing;
+            !matches!(call.body_handling, BodyHandling::Plain)
+                && outgoing.end.is_none()
+                && !outgoing.headers_sent
+                && !outgoing.compresses
+        });
+        let has_ended = is_untouched && self.connection.respond_unary(id, &[message]) != Ok(false);
+        if has_ended {
+            self.remove(id);
+        }
+        has_ended
+    }
+
+    fn finish_in_queue(&mut self, id: CallId, outcome: Result<Option<Bytes>, Status>) {
         let Some(call) = self.table.get(id) else {
             return;
         };
@@ -35,14 +64,6 @@ impl Calls {
         match outcome {
             Ok(None) => call.outgoing.end = Some(End::Success),
             Ok(Some(message)) => {
-                // A response that flow control accepts whole goes straight to the output, without the send queue.
-                if !call.outgoing.headers_sent
-                    && !call.outgoing.compresses
-                    && let Ok(true) | Err(StreamClosed) =
-                        self.connection.respond_unary(id, &[&message[..]])
-                {
-                    return self.remove(id);
-                }
                 call.outgoing.end = Some(End::Success);
                 self.enqueue_message(id, message);
             }
@@ -137,21 +158,31 @@ impl Calls {
         }
         // If the length in the gRPC prefix exceeds that of `body`, the rest of the message follows in later calls to `send`.
         let whole = length_prefix.is_some_and(|bytes| bytes == prefix(body.len() as u32));
-        if whole && call.outgoing.unsent == 0 && !call.outgoing.compresses {
-            call.outgoing.headers_sent = true;
-            match self.connection.send_message(id, &[&body[..]]) {
-                Ok(true) => return Ok(()),
-                Ok(false) => {}
-                Err(StreamClosed) => return Err(Disconnected),
-            }
-        }
-        if whole {
-            self.enqueue_message(id, body);
-        } else {
+        if !whole {
             self.enqueue(id, length_prefix, body);
+        } else if self.send_directly(id, &[&body])? {
+            return Ok(());
+        } else {
+            self.enqueue_message(id, body);
         }
         self.send_pending(id);
         Ok(())
+    }
+
+    /// Copies a message of a stream straight to the output, if nothing waits before it and flow control accepts it whole. Returns
+    /// whether it has done so.
+    pub(super) fn send_directly(
+        &mut self,
+        id: CallId,
+        message: &[&[u8]],
+    ) -> Result<bool, Disconnected> {
+        let outgoing = &mut self.table.get(id).ok_or(Disconnected)?.outgoing;
+        if outgoing.end.is_some() || outgoing.unsent > 0 || outgoing.compresses {
+            return Ok(false);
+        }
+        outgoing.headers_sent = true;
+        let sent = self.connection.send_message(id, message);
+        sent.map_err(|StreamClosed| Disconnected)
     }
 
     /// Queues a whole message and counts it against the memory budget. The message is compressed if the client compresses its

@@ -547,6 +547,15 @@ impl CallTransport for Connection {
         self.end_reader_if_finished();
     }
 
+    fn finish_with_copy(&self, call: CallId, message: &[u8]) {
+        self.change().finish_with_copy(call, message);
+        self.end_reader_if_finished();
+    }
+
+    fn try_send(&self, call: CallId, message: &[&[u8]]) -> bool {
+        self.change().send_directly(call, message) == Ok(true)
+    }
+
     fn send(
         &self,
         call: CallId,

@@ -20,7 +20,7 @@ mod timing;
 mod tokens;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
-pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
+pub(crate) use handle::{Recipients, RequestSettings, SequencerHandle, ServerIdentity};
 pub(crate) use members::report_own_removal;
 pub(crate) use task::{Sequencer, SequencerSetup};
 
@@ -45,6 +45,8 @@ pub(crate) enum Submission {
         /// Used for commands of `Priority::Client`. The others are not scheduled.
         origin: scheduler::Origin,
     },
+    /// Several submissions, in order. None is a batch.
+    Batch(Vec<Submission>),
     /// A ReadIndex request. It completes when the store version that readers see is recent enough for linearizable reads.
     Read {
         /// The reactor and its request number; see [`read_id`].

@@ -10,8 +10,11 @@ use reeve_node::Turn;
 use std::sync::Arc;
 use std::task::Context;
 
-/// The maximum number of submissions processed before each turn.
+/// About this many submissions are processed before each turn, at most.
 const SUBMISSIONS_PER_TURN: usize = 4096;
+
+/// An item of the mailbox may be a batch, so that limit is checked after this many items.
+const ITEMS_PER_DRAIN: usize = 16;
 
 type Submissions = Vec<(Priority, Submission)>;
 
@@ -66,8 +69,15 @@ impl Reactors {
     /// Takes one turn's submissions, those of `Priority::System` first. Return the drained buffer with [`Self::recycle`].
     pub(super) fn receive(&mut self) -> Submissions {
         let mut batch = std::mem::take(&mut self.spare);
-        let push = |priority, submission| batch.push((priority, submission));
-        self.submissions.drain(SUBMISSIONS_PER_TURN, push);
+        while batch.len() < SUBMISSIONS_PER_TURN {
+            let push = |priority, submission| match submission {
+                Submission::Batch(all) => batch.extend(all.into_iter().map(|one| (priority, one))),
+                one => batch.push((priority, one)),
+            };
+            if self.submissions.drain(ITEMS_PER_DRAIN, push) < ITEMS_PER_DRAIN {
+                break;
+            }
+        }
         batch
     }
 

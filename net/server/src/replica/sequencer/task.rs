@@ -268,6 +268,7 @@ impl Sequencer {
                     self.reactors.reply(request.sequence, Err(failure));
                 }
             }
+            Submission::Batch(_) => unreachable!("batches are unpacked when they are received"),
             Submission::Read { id } => {
                 // The node's read queue cannot overflow: each reactor has only a few requests in flight, and counts each until
                 // it completes.

@@ -8,11 +8,11 @@ use atomic_waker::AtomicWaker;
 use crossbeam::queue::SegQueue;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
-/// [`MailboxSender::send_lazily`] wakes the receiver once this many items wait, so that a busy receiver works on them early.
-const MAX_LAZY_ITEMS: usize = 32;
+/// [`MailboxSender::send_lazily`] wakes the receiver once this many requests wait, so that a busy receiver works on them early.
+const MAX_LAZY_REQUESTS: usize = 32;
 
 /// Which of the two queues of a mailbox an item goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,8 @@ struct Shared<T> {
     notified: AtomicBool,
     /// See [`MailboxReceiver::set_returns_soon`].
     returns_soon: AtomicBool,
+    /// The requests that were sent without a wakeup since the receiver last began to drain.
+    lazy_requests: AtomicUsize,
 }
 
 impl<T> Shared<T> {
@@ -70,6 +72,7 @@ pub(crate) fn mailbox<T: Send>(capacity: Capacity) -> (MailboxSender<T>, Mailbox
         waker: AtomicWaker::new(),
         notified: AtomicBool::new(false),
         returns_soon: AtomicBool::new(false),
+        lazy_requests: AtomicUsize::new(0),
     });
     (
         MailboxSender {
@@ -122,11 +125,14 @@ impl<T: Send> MailboxSender<T> {
     }
 
     /// Sends an item of [`Priority::Client`], and does not wake a receiver that [returns soon](MailboxReceiver::set_returns_soon).
-    pub(crate) fn send_lazily(&self, item: T) -> Result<(), Full<T>> {
+    /// The item stands for this many `requests`.
+    pub(crate) fn send_lazily(&self, item: T, requests: usize) -> Result<(), Full<T>> {
         self.push(Priority::Client, item)?;
         // A read-modify-write, not a load: a receiver that clears the flag afterwards then sees the item.
         let returns_soon = self.shared.returns_soon.fetch_or(false, Ordering::AcqRel);
-        if !returns_soon || self.shared.client.len() >= MAX_LAZY_ITEMS {
+        let waiting =
+            || requests + (self.shared.lazy_requests).fetch_add(requests, Ordering::Relaxed);
+        if !returns_soon || waiting() >= MAX_LAZY_REQUESTS {
             self.wake();
         }
         Ok(())
@@ -147,6 +153,7 @@ pub(crate) struct MailboxReceiver<T> {
 impl<T: Send> MailboxReceiver<T> {
     /// Removes up to `budget` items, those of [`Priority::System`] first, and returns their number.
     pub(crate) fn drain(&mut self, budget: usize, mut visit: impl FnMut(Priority, T)) -> usize {
+        self.shared.lazy_requests.store(0, Ordering::Relaxed);
         let mut taken = 0;
         for priority in [Priority::System, Priority::Client] {
             while taken < budget {

@@ -48,7 +48,7 @@ fn wakeups(returns_soon: bool, lazy: usize, eager: usize) -> u64 {
     let polled = receiver.poll_ready(&mut Context::from_waker(&waker));
     assert!(polled.is_pending());
 
-    (0..lazy).for_each(|item| sender.send_lazily(item).unwrap());
+    (0..lazy).for_each(|item| sender.send_lazily(item, 1).unwrap());
     (0..eager).for_each(|item| sender.send(Priority::Client, item).unwrap());
     assert_eq!(receiver.drain(usize::MAX, |_, _| {}), lazy + eager);
     count.0.load(Ordering::Relaxed)

@@ -10,7 +10,7 @@ pub(crate) use root_password::require_authentication;
 
 use super::command_format::wait_for_format;
 use super::errors;
-use super::kv::unexpected;
+use super::errors::unexpected;
 use super::require_leader::check_leader;
 use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::auth::{PasswordError, Proposer};

@@ -27,8 +27,19 @@ const LOW_MEMORY_BUFFERED_BYTES: usize = 4 << 10;
 /// it keeps keys until half of that budget is used.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 
-/// An upper bound on the size of a response without its key-values.
-const SUMMARY_BYTES: usize = 64;
+/// Appends the key-value of a single key to `message`. Yields if it must be sent in pieces.
+pub(super) fn encode_key(
+    request: &RangeRequest<'_>,
+    at: (&ReadView<'_>, &State),
+    message: &mut Vec<u8>,
+) -> Outcome<Step<RangeSummary>> {
+    let max_bytes = if budget().responses.is_exhausted() {
+        LOW_MEMORY_BUFFERED_BYTES
+    } else {
+        usize::MAX
+    };
+    RangeEncoder::encode_key(request, at, max_bytes, message)
+}
 
 /// The key-values of a range that have been found so far.
 pub(super) struct FoundRange<'r> {
@@ -181,7 +192,7 @@ impl<'r> FoundRange<'r> {
             is_strict: false,
         };
         // Also reserve space for the summary, which would otherwise double the buffer.
-        let _ = message.try_reserve_exact(limit.bytes.saturating_add(SUMMARY_BYTES));
+        let _ = message.try_reserve_exact(limit.bytes.saturating_add(RangeEncoder::SUMMARY_BYTES));
         if limit.bytes == 0 {
             return Ok(Step::Done(()));
         }

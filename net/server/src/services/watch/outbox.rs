@@ -37,6 +37,25 @@ impl Sink {
         self.push_pieces(message, &[]);
     }
 
+    /// Copies a message with one small event straight to the connection's output, if it need not wait. Returns whether it has done
+    /// so. `previous` is the event's encoded `prev_kv` field, or empty.
+    pub(super) fn try_push_event(
+        &self,
+        head: &Head,
+        watch_id: i64,
+        event: &[u8],
+        previous: &[u8],
+    ) -> bool {
+        let length = event.len() + previous.len();
+        match self {
+            Sink::Client(outbox) if length <= MAX_COPIED_BYTES && !outbox.is_busy.get() => {
+                let before = head.before_event(watch_id, length);
+                outbox.sink.try_push(&[before.as_ref(), event, previous])
+            }
+            Sink::Client(_) | Sink::Service(_) => false,
+        }
+    }
+
     /// Queues a message with encoded events, which are shared rather than copied.
     pub(super) fn push_events(
         &self,

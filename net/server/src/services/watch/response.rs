@@ -1,8 +1,7 @@
 //! `WatchResponse` messages, assembled from events that are encoded once for all watchers.
 
 use crate::runtime::budget::budget;
-use bytes::Bytes;
-use prost::Message as _;
+use bytes::{BufMut, Bytes};
 use prost::encoding::encode_varint;
 use reeve_api::etcdserverpb as pb;
 use std::borrow::Cow;
@@ -23,10 +22,14 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// Appends an event as an element of `WatchResponse.events`. `previous` is the event's encoded `prev_kv` field, or empty.
 pub(super) fn put_event(event: &[u8], previous: &[u8], into: &mut Vec<u8>) {
     into.reserve(event_length(event, previous));
-    into.push(EVENTS_TAG);
-    encode_varint((event.len() + previous.len()) as u64, into);
+    put_event_length(event.len() + previous.len(), into);
     into.extend_from_slice(event);
     into.extend_from_slice(previous);
+}
+
+fn put_event_length(length: usize, into: &mut impl BufMut) {
+    into.put_u8(EVENTS_TAG);
+    encode_varint(length as u64, into);
 }
 
 /// Bytes that [`put_event`] appends.
@@ -39,19 +42,40 @@ pub(super) fn event_length(event: &[u8], previous: &[u8]) -> usize {
 #[derive(Clone)]
 pub(super) struct Head {
     header: pb::ResponseHeader,
-    encoded: Vec<u8>,
+    encoded: Fields,
+}
+
+/// The fields before the contents of a response's first event take at most this much: 46 bytes for the header, 13 for the watch ID
+/// and the fragment flag, and 11 for the event's tag and length.
+const MAX_FIELDS_BYTES: usize = 70;
+
+/// A few encoded fields, without an allocation.
+#[derive(Clone)]
+struct Fields {
+    bytes: [u8; MAX_FIELDS_BYTES],
+    length: usize,
+}
+
+impl Fields {
+    fn new(write: impl FnOnce(&mut &mut [u8])) -> Self {
+        let mut bytes = [0; MAX_FIELDS_BYTES];
+        let mut rest = &mut bytes[..];
+        write(&mut rest);
+        let length = MAX_FIELDS_BYTES - rest.len();
+        Fields { bytes, length }
+    }
+}
+
+impl AsRef<[u8]> for Fields {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
 }
 
 impl Head {
     pub(super) fn new(header: pb::ResponseHeader) -> Self {
-        let response = pb::WatchResponse {
-            header: Some(header),
-            ..pb::WatchResponse::default()
-        };
-        Head {
-            header,
-            encoded: response.encode_to_vec(),
-        }
+        let encoded = Fields::new(|into| prost::encoding::message::encode(1, &header, into));
+        Head { header, encoded }
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -71,16 +95,28 @@ impl Head {
 
     /// Encodes the fields that precede the events, with capacity for `spare` more bytes.
     pub(super) fn encode(&self, watch_id: i64, is_fragment: bool, spare: usize) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.encoded.len() + 13 + spare);
-        bytes.extend_from_slice(&self.encoded);
+        let mut bytes = Vec::with_capacity(self.encoded.length + 13 + spare);
+        self.put(watch_id, is_fragment, &mut bytes);
+        bytes
+    }
+
+    /// The bytes of a response that precede the `length` bytes of its only event.
+    pub(super) fn before_event(&self, watch_id: i64, length: usize) -> impl AsRef<[u8]> {
+        Fields::new(|into| {
+            self.put(watch_id, false, into);
+            put_event_length(length, into);
+        })
+    }
+
+    fn put(&self, watch_id: i64, is_fragment: bool, into: &mut impl BufMut) {
+        into.put_slice(self.encoded.as_ref());
         if watch_id != 0 {
-            bytes.push(WATCH_ID_TAG);
-            encode_varint(watch_id.cast_unsigned(), &mut bytes);
+            into.put_u8(WATCH_ID_TAG);
+            encode_varint(watch_id.cast_unsigned(), into);
         }
         if is_fragment {
-            bytes.extend_from_slice(&FRAGMENT);
+            into.put_slice(&FRAGMENT);
         }
-        bytes
     }
 }
 
@@ -223,6 +259,7 @@ impl Layout {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prost::Message as _;
     use reeve_api::mvccpb;
 
     fn pair(key: &str, value: usize) -> Option<mvccpb::KeyValue> {
@@ -266,6 +303,33 @@ mod tests {
             buffer.share(ranges[first].start..ranges[last].end, &mut pieces);
             assert!(pieces.concat() == expected.encode_to_vec());
         }
+    }
+
+    #[test]
+    fn the_longest_fields_before_an_event_fit() {
+        let header = pb::ResponseHeader {
+            cluster_id: u64::MAX,
+            member_id: u64::MAX,
+            revision: -1,
+            raft_term: u64::MAX,
+        };
+        let event = mvccpb::Event {
+            kv: pair("a", 300),
+            ..Default::default()
+        };
+        let (head, encoded) = (Head::new(header), event.encode_to_vec());
+        let expected = pb::WatchResponse {
+            header: Some(header),
+            watch_id: -1,
+            events: vec![event],
+            ..Default::default()
+        };
+        let before = head.before_event(-1, encoded.len());
+        assert_eq!(
+            [before.as_ref(), &encoded].concat(),
+            expected.encode_to_vec()
+        );
+        assert_eq!(head.before_event(-1, usize::MAX).as_ref().len(), 68);
     }
 
     /// The revision and encoded length of each event.

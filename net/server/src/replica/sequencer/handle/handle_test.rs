@@ -1,4 +1,4 @@
-//! Tests of the handle's periodic housekeeping.
+//! Tests of the handle's periodic housekeeping and its batches of writes.
 
 use super::*;
 use crate::replica::auth::{Authentication, Proposer};
@@ -104,6 +104,56 @@ fn pending_requests_fail_on_timeout_and_when_the_sequencer_stops() {
         propose(&handle).borrow_mut().take(),
         Some(Err(Failure::Stopped))
     );
+}
+
+/// Empties the mailbox. Returns the slots of the writes in each item.
+fn received(submissions: &mut MailboxReceiver<Submission>) -> Vec<Vec<u64>> {
+    let slot = |write: &Submission| match write {
+        Submission::Propose { request, .. } => request.sequence,
+        other => panic!("{other:?}"),
+    };
+    let mut items = Vec::new();
+    submissions.drain(usize::MAX, |_, item| match item {
+        Submission::Batch(writes) => items.push(writes.iter().map(slot).collect()),
+        write => items.push(vec![slot(&write)]),
+    });
+    items
+}
+
+#[test]
+fn only_a_busy_reactor_batches_its_writes_and_it_keeps_their_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = store(&folder.path().join("pages"));
+    let (handle, mut submissions) = handle(&store, &Arc::default());
+    propose(&handle);
+    assert_eq!(received(&mut submissions), [[0]]);
+
+    handle.pending_writes.count.set(1000);
+    (0..33).for_each(|_| drop(propose(&handle)));
+    assert_eq!(received(&mut submissions), [Vec::from_iter(1..=32)]);
+
+    // The reactor is no longer busy, but this write must not overtake the one that waits.
+    handle.pending_writes.count.set(0);
+    propose(&handle);
+    assert!(received(&mut submissions).is_empty());
+    handle.send_batch();
+    assert_eq!(received(&mut submissions), [[33, 34]]);
+}
+
+#[test]
+fn a_full_mailbox_fails_every_write_of_a_batch() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = store(&folder.path().join("pages"));
+    let (handle, _submissions) = handle(&store, &Arc::default());
+    let sent = [(); 10].map(|()| propose(&handle));
+
+    handle.pending_writes.count.set(1000);
+    let batched = [(); 3].map(|()| propose(&handle));
+    handle.send_batch();
+    assert!(sent.iter().all(|outcome| outcome.borrow().is_none()));
+    for outcome in batched {
+        assert_eq!(outcome.take(), Some(Err(Failure::TooManyRequests)));
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The handle through which a reactor (event loop thread) uses the sequencer and the store: for proposals, linearizable reads and
 //! loading pages.
 
+mod batching;
 mod defragmentation;
 #[cfg(test)]
 mod handle_test;
@@ -10,10 +11,12 @@ mod read_index;
 mod read_rounds;
 mod slots;
 mod timeouts;
+mod waiter;
 mod waits;
 mod writes;
 
 pub(super) use slots::Ticket;
+pub(crate) use waiter::Recipients;
 
 use super::{SlotReply, Submission};
 use crate::replica::auth::{Access, Authentication};
@@ -23,17 +26,19 @@ use crate::replica::pager::PagerLane;
 use crate::replica::published::Published;
 use crate::replica::store_reader::{CurrentStore, StoreReader, StoreReplacements};
 use crate::runtime::reactor::{Full, MailboxSender, Priority, Signal, Waiters};
+use batching::Batch;
 use pending_write::PendingWrites;
 use read_rounds::ReadRounds;
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
 use reeve_engine::command::Encoder;
 use reeve_engine::pages::{Outcome as PageOutcome, PageAccessError};
-use slots::{Slots, Waiter};
+use slots::Slots;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use waiter::Waiter;
 
 /// The maximum number of pending proposals per reactor.
 const SLOTS: usize = 1 << 16;
@@ -91,6 +96,9 @@ pub(crate) struct SequencerHandle {
     stall_waiters: Waiters,
     is_shutting_down: Cell<bool>,
     encoder: RefCell<Encoder>,
+    batch: Batch,
+    /// An empty buffer for building a small response. A handler takes it, and puts it back before it yields.
+    pub(crate) response_buffer: Cell<Vec<u8>>,
     apply_duration_ms: Cell<u32>,
     pending_writes: Rc<PendingWrites>,
     pub(crate) access: Access,
@@ -127,6 +135,8 @@ impl SequencerHandle {
             stall_waiters: Waiters::default(),
             is_shutting_down: Cell::new(false),
             encoder: RefCell::new(Encoder::new()),
+            batch: Batch::default(),
+            response_buffer: Cell::default(),
             apply_duration_ms: Cell::new(0),
             pending_writes: Rc::default(),
             access: Access::new(authentication),
@@ -171,7 +181,7 @@ impl SequencerHandle {
     fn abandon(&self, ticket: Ticket, failure: Failure) {
         let waiter = self.slots.borrow_mut().take(ticket);
         if let Some(waiter) = waiter {
-            waiter(Err(failure));
+            waiter.wake(self, Err(failure));
         }
     }
 
@@ -187,7 +197,7 @@ impl SequencerHandle {
         // The waiter reads these timings while it runs.
         self.apply_duration_ms.set(reply.apply_duration_ms);
         self.pending_writes.queue_time.set(reply.queue_time);
-        waiter(reply.reply);
+        waiter.wake(self, reply.reply);
         self.apply_duration_ms.set(0);
         self.pending_writes.queue_time.set(None);
     }

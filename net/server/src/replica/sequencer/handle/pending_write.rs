@@ -19,7 +19,7 @@ const PAUSE_CONNECTION_WRITES: u32 = 16;
 /// The state that the pending writes of one reactor share.
 #[derive(Debug, Default)]
 pub(super) struct PendingWrites {
-    count: Cell<usize>,
+    pub(super) count: Cell<usize>,
     /// How long the write whose reply is being delivered was queued.
     pub(super) queue_time: Cell<Option<Duration>>,
 }

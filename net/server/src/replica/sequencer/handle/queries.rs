@@ -1,7 +1,7 @@
 //! Requests that are not commands: membership changes, leadership transfers, and queries of leases and progress.
 
 use super::SequencerHandle;
-use super::slots::Waiter;
+use super::waiter::Waiter;
 use crate::replica::failure::Failure;
 use crate::replica::sequencer::{ConsensusQuery, LeaseQuery, MemberProgress, Reply, Submission};
 use crate::runtime::oneshot::oneshot;
@@ -17,7 +17,7 @@ impl SequencerHandle {
     pub(crate) async fn query_leases(&self, query: LeaseQuery) -> Result<Reply, Failure> {
         self.published.check_serving()?;
         let (sender, receiver) = oneshot();
-        let waiter: Waiter = Box::new(move |reply| sender.send(reply));
+        let waiter = Waiter::Query(Box::new(move |reply| sender.send(reply)));
         let Ok(ticket) = self.reserve(waiter, 0, Instant::now()) else {
             return Err(Failure::Overloaded);
         };
@@ -97,7 +97,7 @@ impl SequencerHandle {
     ) -> Result<Reply, Failure> {
         self.published.check_serving()?;
         let (sender, receiver) = oneshot();
-        let waiter: Waiter = Box::new(move |reply| sender.send(reply));
+        let waiter = Waiter::Query(Box::new(move |reply| sender.send(reply)));
         let ticket = self.reserve(waiter, 0, Instant::now());
         let Ok(ticket) = ticket else {
             return Err(Failure::TooManyRequests);

@@ -3,12 +3,8 @@
 //! A slot is reserved before a request is sent, so the sequencer can always deliver its reply. Slots are reused, and a generation
 //! counter distinguishes a late reply to an abandoned request from the reply to the slot's current request.
 
-use crate::replica::failure::Failure;
-use crate::replica::sequencer::Reply;
+use super::waiter::Waiter;
 use std::time::{Duration, Instant};
-
-/// The callback that receives a reply. It runs on the reactor that sent the request.
-pub(crate) type Waiter = Box<dyn FnOnce(Result<Reply, Failure>)>;
 
 /// A slot's index and generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +53,7 @@ struct PendingRequest {
 const MAX_QUERIES: usize = 1 << 14;
 
 /// The slots of one reactor.
-pub(crate) struct Slots {
+pub(super) struct Slots {
     slots: Vec<Slot>,
     free: Vec<u32>,
     /// How many of the used slots hold queries.
@@ -69,7 +65,7 @@ pub(crate) struct Slots {
 
 impl Slots {
     /// Creates slots for at most `limit` pending proposals, whose total size is at most `bytes_limit`.
-    pub(crate) fn new(limit: usize, bytes_limit: usize) -> Self {
+    pub(super) fn new(limit: usize, bytes_limit: usize) -> Self {
         Slots {
             slots: Vec::new(),
             free: Vec::new(),
@@ -82,7 +78,7 @@ impl Slots {
 
     /// Reserves a slot for a proposal of `bytes` bytes, or for a query if `bytes` is 0. Returns the waiter as the error if no slot
     /// is free. If no other proposal is pending, a proposal of any size is accepted.
-    pub(crate) fn reserve(
+    pub(super) fn reserve(
         &mut self,
         waiter: Waiter,
         bytes: usize,
@@ -125,7 +121,7 @@ impl Slots {
     }
 
     /// Frees the slot and returns its waiter; `None` if the request was already abandoned.
-    pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
+    pub(super) fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
         let slot = self.slots.get_mut(ticket.slot as usize)?;
         if slot.generation != ticket.generation {
             return None;
@@ -139,7 +135,7 @@ impl Slots {
     }
 
     /// Frees the slots that have waited for at least `timeout`. Returns their waiters and start times.
-    pub(crate) fn expire(&mut self, now: Instant, timeout: Duration) -> Vec<(Waiter, Instant)> {
+    pub(super) fn expire(&mut self, now: Instant, timeout: Duration) -> Vec<(Waiter, Instant)> {
         let mut expired = Vec::new();
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
@@ -157,7 +153,7 @@ impl Slots {
     }
 
     /// The number of slots in use.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(super) fn waiting(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 }
@@ -167,7 +163,7 @@ mod tests {
     use super::*;
 
     fn waiter() -> Waiter {
-        Box::new(|_| {})
+        Waiter::Query(Box::new(|_| {}))
     }
 
     #[test]

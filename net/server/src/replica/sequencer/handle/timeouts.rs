@@ -16,9 +16,8 @@ impl SequencerHandle {
         };
         let expired = self.slots.borrow_mut().expire(now, timeout);
         for (waiter, since) in expired {
-            waiter(Err(ended
-                .clone()
-                .unwrap_or_else(|| self.timeout_cause(since))));
+            let failure = ended.clone().unwrap_or_else(|| self.timeout_cause(since));
+            waiter.wake(self, Err(failure));
         }
         self.log_slow_read(now);
         let failure = ended.unwrap_or(Failure::TimedOut);
@@ -36,7 +35,7 @@ impl SequencerHandle {
     /// Drops all pending proposals without a reply. Their callbacks refer back to this handle, through their connections.
     pub(crate) fn drop_pending(&self) {
         let pending = (self.slots.borrow_mut()).expire(Instant::now(), Duration::ZERO);
-        drop(pending);
+        pending.into_iter().for_each(|(waiter, _)| waiter.forget());
     }
 
     /// The most likely cause of the timeout of a request that has been pending since `since`. Uses etcd's rules, in the same order.

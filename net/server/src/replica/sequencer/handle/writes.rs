@@ -2,20 +2,22 @@
 
 use super::SequencerHandle;
 use super::pending_write::PendingWrite;
-use super::slots::{Ticket, Waiter};
-use crate::metrics::{Count, Gauge, adjust_gauge, count};
+use super::slots::Ticket;
+use super::waiter::{Recipient, Recipients, Waiter};
+use crate::metrics::{Gauge, adjust_gauge};
+use crate::protocols::grpc::RequestContext;
 use crate::replica::auth::{self, Proposer};
 use crate::replica::failure::Failure;
 use crate::replica::published::freeze;
 use crate::replica::sequencer::scheduler::Origin;
-use crate::replica::sequencer::{Outcome, Reply, Submission};
+use crate::replica::sequencer::{Outcome, Submission};
 use crate::runtime::oneshot::oneshot;
 use crate::runtime::reactor::{Full, Priority};
 use reeve_engine::command::{
     Body, Header, PACKED_VALUE_FORMAT, Refusal, RequestId, ValueEncoding, check, size,
 };
 use reeve_node::AuthStamp;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Instant;
 
 impl SequencerHandle {
@@ -27,12 +29,37 @@ impl SequencerHandle {
         priority: Priority,
         waiter: impl FnOnce(Outcome) + 'static,
     ) {
+        let recipient = Recipient::Callback(Box::new(waiter));
+        self.propose_to(proposer, body, priority, Instant::now(), recipient);
+    }
+
+    /// Like [`propose_with`](Self::propose_with), for a client's write that waits in a table. Its timeout runs from `since`.
+    pub(crate) fn propose_for(
+        &self,
+        context: &RequestContext,
+        body: &Body<'_>,
+        since: Instant,
+        table: Rc<dyn Recipients>,
+        key: usize,
+    ) {
+        let (proposer, recipient) = (Proposer::Client(context), Recipient::Entry(table, key));
+        self.propose_to(proposer, body, Priority::Client, since, recipient);
+    }
+
+    fn propose_to(
+        &self,
+        proposer: Proposer<'_>,
+        body: &Body<'_>,
+        priority: Priority,
+        since: Instant,
+        recipient: Recipient,
+    ) {
         let caller = match self.validate(proposer, body) {
             Ok(caller) => caller,
-            Err(failure) => return waiter(Err(failure)),
+            Err(failure) => return recipient.receive(self, Err(failure)),
         };
 
-        // The write counts as pending from here on. Every outcome must pass through the wrapped waiter, which ends that count.
+        // The write counts as pending from here on. Every outcome must pass through the waiter, which ends that count.
         let bytes = size::message_bytes(body);
         adjust_gauge(Gauge::ProposalsPending, 1);
         let (pending, origin) = match proposer {
@@ -44,12 +71,16 @@ impl SequencerHandle {
             }
             Proposer::Member | Proposer::LoggingIn(_) => (None, Origin::default()),
         };
-        let waiter = self.proposal_waiter(body, pending, waiter);
+        let waiter = Waiter::Proposal {
+            recipient,
+            pending,
+            stops_at_freeze: freeze::must_stop(body),
+        };
 
         // The slot is reserved before encoding, because the command contains the slot's number, which routes the reply.
-        let ticket = match self.reserve(waiter, bytes, Instant::now()) {
+        let ticket = match self.reserve(waiter, bytes, since) {
             Ok(ticket) => ticket,
-            Err(waiter) => return waiter(Err(Failure::TooManyRequests)),
+            Err(waiter) => return waiter.wake(self, Err(Failure::TooManyRequests)),
         };
         let stamp = match proposer {
             Proposer::StampedClient(_, stamp) => Some(stamp),
@@ -58,36 +89,6 @@ impl SequencerHandle {
         if let Err(failure) = self.send_command(ticket, &caller, stamp, body, origin, priority) {
             self.abandon(ticket, failure);
         }
-    }
-
-    /// Wraps `waiter` in a callback that ends the accounting of a proposal, and converts the reply to an outcome.
-    fn proposal_waiter(
-        &self,
-        body: &Body<'_>,
-        pending: Option<PendingWrite>,
-        waiter: impl FnOnce(Outcome) + 'static,
-    ) -> Waiter {
-        // A freeze can begin while the command is in flight, so it is checked again with the reply.
-        let published = freeze::must_stop(body).then(|| Arc::clone(&self.published));
-        Box::new(move |reply| {
-            drop(pending);
-            adjust_gauge(Gauge::ProposalsPending, -1);
-            let has_failed = !matches!(
-                reply,
-                Ok(_) | Err(Failure::Refused(_) | Failure::OverQuota(_) | Failure::StampRefused)
-            );
-            count(Count::ProposalsFailed, u64::from(has_failed));
-
-            waiter(match reply {
-                // The command may be ordered after the snapshot, so the client must treat its outcome as unknown.
-                Ok(_) if published.is_some_and(|published| published.is_frozen()) => {
-                    Err(Failure::TimedOut)
-                }
-                Ok(Reply::Applied(applied)) => Ok(applied),
-                Ok(_) => unreachable!("a proposal must get an `Applied` reply"),
-                Err(failure) => Err(failure),
-            });
-        })
     }
 
     /// Encodes a command whose reply goes to the slot of `ticket`, and sends it to the sequencer.
@@ -120,7 +121,7 @@ impl SequencerHandle {
             origin,
         };
         let sent = match priority {
-            Priority::Client => self.sequencer.send_lazily(submission),
+            Priority::Client => self.send_write(submission),
             Priority::System => self.send(priority, submission),
         };
         sent.map_err(|Full(_)| Failure::TooManyRequests)

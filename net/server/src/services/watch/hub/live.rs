@@ -18,7 +18,7 @@ use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::wait_budget::WaitBudget;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
 use bytes::Bytes;
-use reeve_engine::mvcc::{Event, Events, LazyEvent, State};
+use reeve_engine::mvcc::{Event, Events, LazyEvent};
 
 /// Batches that are taken from the ring at a time.
 const BATCHES_PER_READ: usize = 64;
@@ -32,12 +32,15 @@ pub(in super::super) struct Scratch {
     matched: Vec<(WatcherNumber, WatchOptions)>,
     /// The current event's encoded `prev_kv` field, if any matching watcher wants it.
     previous: Vec<u8>,
+    /// Has timed an earlier event of the current batch.
+    send_timer: Option<SendTimer>,
 }
 
 /// A revision cannot be delivered live, so the watchers must read its events from the store.
 struct Undeliverable;
 
-/// One event in the two forms that watchers ask for. Each form is encoded when it is first needed, and shared by its watchers.
+/// One event in the two forms that watchers ask for. A form gets a buffer only if a watcher cannot take it at once, and its watchers
+/// then share that buffer.
 struct SharedEvent<'a> {
     message: &'a [u8],
     /// The encoded `prev_kv` field.
@@ -56,17 +59,22 @@ impl<'a> SharedEvent<'a> {
         }
     }
 
-    fn encoded_for(&mut self, options: WatchOptions) -> &Bytes {
-        let (form, previous) = if options.prev_kv {
+    fn send(&mut self, head: &Head, watcher: &Watcher, sink: &Sink) {
+        let (form, previous) = if watcher.options.prev_kv {
             (&mut self.with_previous, self.previous)
         } else {
             (&mut self.without_previous, &[][..])
         };
-        form.get_or_insert_with(|| {
+        if sink.try_push_event(head, watcher.id, self.message, previous) {
+            return;
+        }
+
+        let encoded = form.get_or_insert_with(|| {
             let mut bytes = Vec::new();
             put_event(self.message, previous, &mut bytes);
             budget().responses.count(bytes)
-        })
+        });
+        sink.push_events(head, watcher.id, false, std::slice::from_ref(encoded));
     }
 }
 
@@ -129,6 +137,8 @@ impl Hub {
         if bounds.is_some_and(|bounds| self.can_skip(events.len(), bounds)) {
             return;
         }
+
+        scratch.send_timer = None;
 
         // Each transaction is sent in its own message, as in etcd.
         let mut events = events.lazy().peekable();
@@ -204,7 +214,7 @@ impl Hub {
             let store = self.handle.store();
             let outcome = {
                 let view = store.view();
-                State::load(&view).and_then(|state| {
+                store.state(&view).and_then(|state| {
                     read_previous(&view, &state, event, &is_watched, &mut scratch.previous)
                 })
             };
@@ -256,18 +266,17 @@ impl Hub {
                 yield_if_needed().await;
             }
             let state = &mut *self.state.borrow_mut();
-            let mut send_timer = SendTimer::begin();
-            for &(number, options) in watchers {
+            let mut send_timer = scratch.send_timer.take().unwrap_or_else(SendTimer::begin);
+            for &(number, _) in watchers {
                 if !fits {
                     state.mark_lagging(number, revision);
                 } else if let Some((watcher, sink)) =
                     state.accept_live(number, revision, 1, &mut send_timer)
                 {
-                    let encoded = shared.encoded_for(options);
-                    sink.push_events(&head, watcher.id, false, std::slice::from_ref(encoded));
+                    shared.send(&head, watcher, sink);
                 }
             }
-            send_timer.end();
+            scratch.send_timer = send_timer.end();
         }
         Ok(())
     }
