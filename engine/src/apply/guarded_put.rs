@@ -5,7 +5,7 @@
 
 use super::put::PutWork;
 use super::{Applied, Context};
-use crate::command::{Compare, CompareTarget, Operation, Relation, Txn};
+use crate::command::Put;
 use crate::mvcc::{OperationResult, TxnResult};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
@@ -18,23 +18,10 @@ pub(super) struct GuardedPut {
 }
 
 impl GuardedPut {
-    /// Returns `None` if `txn`, the body of `command`, has another shape.
-    pub(super) fn new(command: &[u8], txn: &Txn<'_>) -> Option<Self> {
-        let ([compare], [Operation::Put(put)]) = (&txn.compares[..], &txn.success[..]) else {
-            return None;
-        };
-        match *compare {
-            Compare {
-                key,
-                range_end: [],
-                target: CompareTarget::Mod(expected),
-                relation: Relation::Equal,
-            } if key == put.key => Some(Self {
-                expected,
-                put: PutWork::new(command, put),
-            }),
-            _ => None,
-        }
+    /// `put` must have been parsed from `command`.
+    pub(super) fn new(command: &[u8], put: &Put<'_>, expected: i64) -> Self {
+        let put = PutWork::new(command, put);
+        Self { expected, put }
     }
 
     /// Returns `None`, having changed nothing, if the compare fails or the put is invalid or exceeds a quota.

@@ -22,7 +22,7 @@ use crate::auth::{AuthChange, AuthState, PermissionCache};
 use crate::btree::{TreeId, View};
 use crate::command::{
     AlarmChange, Body, Command, CommandError, Compact, Interval, LeaseCheckpoint, LeaseGrant,
-    LeaseRevoke, Put, RequestId, TimeMark, has_packed_values,
+    LeaseRevoke, Put, RequestId, TimeMark, Txn, has_packed_values,
 };
 use crate::jump::JumpState;
 use crate::lease::{self, LeaseRow};
@@ -367,10 +367,21 @@ impl ApplyTask {
         command: &Bytes,
         response: ResponseMode,
     ) -> Result<Self, CommandError> {
-        let parsed = Command::parse(command)?;
-        let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
+        let (parsed, expected) = match Command::parse_guarded_put(command) {
+            Some((put, expected)) => (put, Some(expected)),
+            None => (Command::parse(command)?, None),
+        };
+        let effect = Effect::of(&parsed.body);
+        let name = match expected {
+            Some(_) => Body::Txn(Txn::default()).name(),
+            None => parsed.body.name(),
+        };
+
         let work = match parsed.body {
-            Body::Put(put) => Work::Put(PutWork::new(command, &put)),
+            Body::Put(put) => match expected {
+                Some(expected) => Work::GuardedPut(GuardedPut::new(command, &put, expected)),
+                None => Work::Put(PutWork::new(command, &put)),
+            },
             Body::DeleteRange(delete) => Work::DeleteRange(DeleteWork {
                 key: command.slice_ref(delete.key),
                 range_end: command.slice_ref(delete.range_end),
@@ -378,8 +389,7 @@ impl ApplyTask {
                 deletes: Deletes::default(),
                 previous: KeyValues::default(),
             }),
-            Body::Txn(txn) => GuardedPut::new(command, &txn)
-                .map_or_else(|| Work::Txn(Box::default()), Work::GuardedPut),
+            Body::Txn(_) => Work::Txn(Box::default()),
             Body::Compact(compact) => Work::Compact(compact),
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),

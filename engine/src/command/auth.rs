@@ -2,7 +2,8 @@
 
 use flatbuffers::{FlatBufferBuilder, TableFinishedWIPOffset, WIPOffset};
 
-use super::schema::{Fields as _, Node, auth};
+use super::schema::auth;
+use super::table::Table;
 use super::{Access, CommandError, Permission, Secret};
 
 /// A command that changes authentication or authorization. Names are bytes here, although clients can only send UTF-8.
@@ -211,16 +212,16 @@ pub(super) fn write(
 }
 
 /// Reads the table.
-pub(super) fn read(node: Node<'_>) -> Result<AuthCommand<'_>, CommandError> {
+pub(super) fn read<'a>(table: Table<'_, 'a>) -> Result<AuthCommand<'a>, CommandError> {
     let unknown = |field, value| CommandError::Unknown { field, value };
-    let flags = node.byte(auth::FLAGS);
+    let flags = table.byte(auth::FLAGS);
     if flags & !auth::NO_PASSWORD != 0 {
         return Err(unknown("Auth.flags", flags));
     }
-    let (user, role) = (node.bytes(auth::USER), node.bytes(auth::ROLE));
-    let (key, range_end) = (node.bytes(auth::KEY), node.bytes(auth::RANGE_END));
-    let secret = Secret(node.bytes(auth::SECRET));
-    Ok(match node.byte(auth::ACTION) {
+    let (user, role) = (table.bytes(auth::USER), table.bytes(auth::ROLE));
+    let (key, range_end) = (table.bytes(auth::KEY), table.bytes(auth::RANGE_END));
+    let (secret, access) = (Secret(table.bytes(auth::SECRET)), table.byte(auth::ACCESS));
+    Ok(match table.byte(auth::ACTION) {
         auth::ENABLE => AuthCommand::Enable,
         auth::DISABLE => AuthCommand::Disable,
         auth::AUTHENTICATE => AuthCommand::Authenticate {
@@ -242,7 +243,6 @@ pub(super) fn read(node: Node<'_>) -> Result<AuthCommand<'_>, CommandError> {
         auth::ROLE_ADD => AuthCommand::RoleAdd { role },
         auth::ROLE_DELETE => AuthCommand::RoleDelete { role },
         auth::ROLE_GRANT_PERMISSION => {
-            let access = node.byte(auth::ACCESS);
             let Some(access) = Access::from_number(access) else {
                 return Err(unknown("Auth.access", access));
             };

@@ -97,7 +97,6 @@ mod tests {
                 let marked = mark.insert_into(&command).unwrap();
                 assert_eq!(TimeMark::of(&marked), Some(mark));
                 assert_eq!(Command::parse(&marked), Command::parse(&command));
-                assert_eq!(Command::verify_and_read(&marked), Command::parse(&command));
             }
         }
     }

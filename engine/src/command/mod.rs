@@ -5,8 +5,8 @@
 //! handle those same bytes. Apply verifies them and reads them in place ([`Command::parse`]), so parsing a put neither allocates
 //! nor copies.
 //!
-//! The schema is `command.fbs` in this directory. Because commands are read back from disks and peers, the reader and writer are
-//! handwritten on top of the verifier and builder of the `flatbuffers` crate. No field is read before it is bounds-checked. An
+//! The schema is `command.fbs` in this directory. Because commands are read back from disks and peers, the reader is handwritten,
+//! and only the writer uses the `flatbuffers` crate. No field is read before it is bounds-checked. An
 //! unknown flag or union member causes an error that names it. The number of tables is limited by the length of the buffer, so that
 //! a small malicious command cannot expand into a large structure.
 
@@ -14,17 +14,18 @@ mod alarm;
 mod auth;
 pub mod check;
 mod encode;
-mod fast_path;
 mod interval;
 mod lease_checkpoints;
 mod lengths;
 mod mark;
 mod name;
 mod parse;
+mod peek;
 mod permission;
 mod quota;
 mod schema;
 pub mod size;
+mod table;
 
 #[cfg(test)]
 mod check_test;
@@ -35,18 +36,19 @@ pub use crate::rows::Refusal;
 pub use alarm::{Alarm, AlarmCause};
 pub use auth::AuthCommand;
 pub use encode::Encoder;
-pub use fast_path::changes_only_keys;
 pub use interval::Interval;
 pub use lease_checkpoints::{
     LEASE_CHECKPOINT_FORMAT, LeaseCheckpoint, LeaseCheckpoints, MAX_LEASE_CHECKPOINTS,
 };
 pub use mark::{IDENTITY_FORMAT, TimeMark};
-pub use parse::{CommandError, has_packed_values};
+pub use parse::CommandError;
+pub use peek::{changes_only_keys, has_packed_values};
 pub use permission::{Access, Permission, Secret};
 pub use quota::{Amount, QuotaChange};
+pub use table::Malformation;
 
-pub(crate) use fast_path::first_key;
 pub(crate) use lengths::visit_lengths;
+pub(crate) use peek::first_key;
 
 /// The maximum nesting depth of transactions.
 ///
