@@ -28,13 +28,14 @@ mod lifecycle;
 #[cfg(feature = "full")]
 pub use lifecycle::local;
 pub use lifecycle::{bootstrap, embed, start};
-#[cfg(feature = "simulation")]
-pub use runtime::simulation;
 pub use runtime::{log, reactor};
+#[cfg(feature = "simulation")]
+pub use runtime::{
+    planted::{plant_bug, planted_bugs},
+    simulation,
+};
 
 pub use reeve_platform::{error, info, warn};
-#[cfg(feature = "simulation")]
-pub use runtime::planted::{plant_bug, planted_bugs};
 
 // For the end-to-end tests, which exercise every route.
 pub use protocols::gateway::routes::ROUTES as GATEWAY_ROUTES;

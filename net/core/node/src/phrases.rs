@@ -1,5 +1,5 @@
-//! The phrases by which the simulator recognises the log messages in [`Turn`](crate::Turn). Log messages are built from these
-//! constants, so a phrase can be reworded without breaking the simulator.
+//! The phrases by which tests recognise the log messages in [`Turn`](crate::Turn). Log messages are built from these
+//! constants, so a phrase can be reworded without breaking a test.
 
 /// A leader transfers leadership because of its fsync latency.
 pub const SLOW_DISK: &str = "this member's disk is slow";

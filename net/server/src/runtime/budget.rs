@@ -41,7 +41,6 @@ static BUDGET: MemoryBudget = MemoryBudget::for_memory(ASSUMED_MEMORY);
 
 /// The budget of this process.
 pub(crate) fn budget() -> &'static MemoryBudget {
-    #[cfg(feature = "simulation")]
     if let Some(budget) = crate::runtime::simulation::budget() {
         return budget;
     }

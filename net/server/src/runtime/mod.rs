@@ -9,10 +9,12 @@ pub(crate) mod client_load;
 pub(crate) mod default_route;
 pub mod log;
 pub(crate) mod oneshot;
+pub(crate) mod parallel;
+#[cfg_attr(not(feature = "simulation"), allow(dead_code, unreachable_pub))]
 pub(crate) mod planted;
 pub mod reactor;
 pub(crate) mod scope;
-#[cfg(feature = "simulation")]
+#[cfg_attr(not(feature = "simulation"), allow(dead_code, unreachable_pub))]
 pub mod simulation;
 pub(crate) mod sync;
 pub(crate) mod thread_reply;

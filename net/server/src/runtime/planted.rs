@@ -1,6 +1,8 @@
 //! Deliberate bugs that the whole-server simulator must find. They can be enabled only in a build that has both the `simulation`
 //! feature and debug assertions. In any other build, [`is_planted`] is the constant `false`.
 
+use super::simulation;
+
 /// Declares the bugs and their names.
 macro_rules! bugs {
     ($($(#[$doc:meta])* $bug:ident = $name:literal,)*) => {
@@ -10,7 +12,6 @@ macro_rules! bugs {
             $($(#[$doc])* $bug,)*
         }
 
-        #[cfg(feature = "simulation")]
         const BUGS_BY_NAME: &[(&str, Bug)] = &[$(($name, Bug::$bug),)*];
     };
 }
@@ -82,39 +83,32 @@ bugs! {
     CompactedWatcherDropped = "compacted-watcher-dropped",
     /// A member that has lost its disk replicates and votes under its old ID.
     EmptiedPeerAccepted = "emptied-peer-accepted",
+    /// A sole founder that has lost its disk serves a new, empty cluster, although its former peers dial it.
+    FormerPeersIgnored = "former-peers-ignored",
     /// A forced cluster jumps by a fixed amount, so a second one from the same data repeats its revisions.
-    #[cfg(feature = "simulation")]
     JumpByFixedAmount = "jump-by-fixed-amount",
 }
 
-#[cfg(feature = "simulation")]
+const CAN_PLANT: bool = simulation::IS_BUILT_IN && cfg!(debug_assertions);
+
 thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 /// The names of the bugs that this build can enable.
-#[cfg(feature = "simulation")]
 pub fn planted_bugs() -> impl Iterator<Item = &'static str> {
     let names = BUGS_BY_NAME.iter().map(|(name, _)| *name);
-    names.filter(|_| cfg!(debug_assertions))
+    names.filter(|_| CAN_PLANT)
 }
 
 /// Enables the bug with this name on the current thread. Any other name disables all bugs.
-#[cfg(feature = "simulation")]
 pub fn plant_bug(name: &str) {
     let found = BUGS_BY_NAME.iter().find(|(known, _)| *known == name);
     PLANTED.set(found.map(|(_, bug)| *bug));
 }
 
 /// Whether the bug is enabled on the current thread.
-#[cfg(feature = "simulation")]
-pub(crate) fn is_planted(bug: Bug) -> bool {
-    cfg!(debug_assertions) && PLANTED.get() == Some(bug)
-}
-
-/// Whether the bug is enabled, which it never is in this build.
-#[cfg(not(feature = "simulation"))]
 #[inline]
-pub(crate) const fn is_planted(_: Bug) -> bool {
-    false
+pub(crate) fn is_planted(bug: Bug) -> bool {
+    CAN_PLANT && PLANTED.get() == Some(bug)
 }

@@ -3,11 +3,17 @@
 //! While a simulated process runs on a thread, its [`Host`] replaces the sockets, the disk, the helper threads and the resource
 //! limits. Without a host, the server behaves as it does in a build without the `simulation` feature. Clocks and random numbers are
 //! not part of this interface, because the simulator replaces them in the C library.
+//!
+//! Without the feature, [`host`] is the constant `None` and no [`SimulatedSocket`] can exist. The compiler then removes the code for
+//! them, so callers need no `cfg`.
 
+use bytes::Bytes;
 use reeve_engine::btree::{OpenedStore, Reader};
 use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
-use reeve_engine::wal::{Identity, Recovered};
-use reeve_node::{NodeOptions, PageFiles};
+use reeve_engine::mvcc::State;
+use reeve_engine::wal::{Identity, Recovered, WalError};
+use reeve_node::{NodeOptions, PageFiles, Turn};
+use reeve_raft::Raft;
 use std::any::Any;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -19,6 +25,16 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
+
+/// Whether this build can run simulated processes.
+pub(super) const IS_BUILT_IN: bool = cfg!(feature = "simulation");
+
+/// A type that has a value only if [`IS_BUILT_IN`].
+#[derive(Debug)]
+enum BuiltIn {
+    #[cfg(feature = "simulation")]
+    Yes,
+}
 
 /// Identifies a listening or connected socket of a [`Host`].
 pub type SocketId = usize;
@@ -33,11 +49,14 @@ pub trait Host {
     fn memory_limit(&self) -> u64;
     /// The highest command format that the process can read.
     fn command_format(&self) -> u64;
-    /// Replaces the precision of lease checkpoints, which is longer than a simulated lease.
-    fn lease_checkpoint_precision_ms(&self) -> Option<u64>;
     /// Ready with the signal number once the process has received a stop signal.
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32>;
 
+    /// The identity in the WAL, if there is one.
+    ///
+    /// # Errors
+    /// The WAL cannot be read.
+    fn peek_wal(&self) -> Result<Option<Identity>, WalError>;
     /// Opens the WAL and the page file. The host may scale down the sizes in `options`.
     ///
     /// # Errors
@@ -51,6 +70,19 @@ pub trait Host {
     fn poll_disk(&self, context: &mut Context<'_>) -> Poll<()>;
     /// Called with a reader of the store at startup, and again whenever a snapshot replaces the store.
     fn store_opened(&self, reader: Reader);
+    /// Called with each output of the node, before the sequencer acts on it.
+    fn observe(&self, raft: &Raft, state: State, turn: &Turn);
+
+    /// A blocking HTTP request. The host may unwind out of this call, and start the process again once it has the response.
+    ///
+    /// # Errors
+    /// There was no response within `timeout`.
+    fn request(
+        &self,
+        address: SocketAddr,
+        request: http::Request<Bytes>,
+        timeout: Duration,
+    ) -> io::Result<http::Response<Bytes>>;
 
     /// Listens on a TCP port.
     fn listen(&self, port: u16) -> SocketId;
@@ -105,24 +137,39 @@ thread_local! {
 impl Environment {
     /// Runs `work` as part of the simulated process.
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let outer = CURRENT.replace(Some(self.clone()));
-        let outcome = work();
-        CURRENT.set(outer);
-        outcome
+        /// Also restores the outer environment if the host unwinds out of `work`.
+        struct Outer(Option<Environment>);
+        impl Drop for Outer {
+            fn drop(&mut self) {
+                CURRENT.set(self.0.take());
+            }
+        }
+
+        let _outer = Outer(CURRENT.replace(Some(self.clone())));
+        work()
     }
 }
 
 /// The host of the simulated process that runs on this thread, if there is one.
+#[inline]
 pub(crate) fn host() -> Option<Rc<dyn Host>> {
+    if !IS_BUILT_IN {
+        return None;
+    }
     CURRENT.with_borrow(|current| Some(Rc::clone(&current.as_ref()?.host)))
 }
 
 /// The memory budget of the simulated process that runs on this thread, if there is one.
+#[inline]
 pub(crate) fn budget<T: Any>() -> Option<&'static T> {
+    if !IS_BUILT_IN {
+        return None;
+    }
     CURRENT.with_borrow(|current| current.as_ref()?.budget.downcast_ref())
 }
 
 /// Calls [`Host::yield_point`] in a simulated process.
+#[inline]
 pub(crate) fn yield_point() {
     if let Some(host) = host() {
         host.yield_point();
@@ -137,9 +184,19 @@ fn placeholder() -> BorrowedFd<'static> {
 
 /// A socket of the current [`Host`], which is closed on drop. Unlike the host, it can be sent through a mailbox.
 #[derive(Debug)]
-pub struct SimulatedSocket(pub(crate) SocketId);
+pub struct SimulatedSocket(SocketId, BuiltIn);
 
 impl SimulatedSocket {
+    #[cfg(feature = "simulation")]
+    pub(crate) fn new(id: SocketId) -> Self {
+        SimulatedSocket(id, BuiltIn::Yes)
+    }
+
+    #[cfg(not(feature = "simulation"))]
+    pub(crate) fn new(_: SocketId) -> Self {
+        unreachable!("only a host creates simulated sockets")
+    }
+
     /// Calls a method of the socket's host.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&dyn Host, SocketId) -> T) -> T {
         let Some(host) = host() else {

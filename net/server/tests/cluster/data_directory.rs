@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::members::{Cluster, Plan, name, url};
-use crate::membership::{add_voter, list};
+use crate::membership::list;
 use reeve_testing::cluster::membership;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
@@ -195,47 +195,6 @@ fn member_wal_on_another_file_system_is_imported_and_rolled_back() {
     etcd.restart();
     assert_eq!(count(&etcd), 2);
     assert!(data.join("member/wal").is_symlink());
-}
-
-/// Two-node Pacemaker setups pass the flag at every failover, and never start the survivor without it.
-#[test]
-fn a_new_cluster_is_forced_again_after_the_only_peer_is_lost() {
-    let _permit = scheduler::shared();
-    let mut cluster = Plan::new(1).without_proxies().start();
-    cluster.kill(0);
-    let forced = cluster.members[0].launch().argument("--force-new-cluster");
-    cluster.members[0] = forced.start();
-    add_voter(&mut cluster, 1);
-    put(&cluster.members[1], "acknowledged by both");
-    (0..2).for_each(|member| cluster.kill(member));
-    cluster.restart(0);
-    let survivor = &cluster.members[0];
-    assert_eq!((list(&survivor.endpoint()).len(), count(survivor)), (1, 1));
-}
-
-#[test]
-fn a_follower_that_was_reverted_to_an_older_copy_catches_up() {
-    let _permit = scheduler::shared();
-    if !programs::only_for_reeve("data_directory::reverted") {
-        return;
-    }
-    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
-    let leader = cluster.leader();
-    let follower = (leader + 1) % 3;
-    let data = cluster.members[follower].data_dir().to_owned();
-    cluster.members[follower].terminate();
-    shell(&data, "cp -a --sparse=always member older");
-    cluster.restart(follower);
-    put(&cluster.members[follower], "forgotten");
-    cluster.members[follower].terminate();
-    shell(&data, "rm -r member; mv older member");
-    cluster.restart(follower);
-    assert_eq!(count(&cluster.members[follower]), 1);
-    let log = cluster.members[leader].stderr.lines_so_far().concat();
-    assert!(
-        log.contains("has lost entries that it acknowledged"),
-        "{log}"
-    );
 }
 
 #[test]

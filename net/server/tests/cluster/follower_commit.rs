@@ -1,4 +1,4 @@
-//! `--follower-commit` decides whether followers commit entries themselves. The simulators count the round trips.
+//! `--follower-commit` decides whether followers commit entries themselves. The simulator counts the round trips.
 
 use std::time::Duration;
 

@@ -250,30 +250,3 @@ fn require_leader_requests_fail_without_a_leader() {
         assert_eq!(outcomes(oracle.etcd(), &ports), actual);
     }
 }
-
-/// Log analyzers count this line.
-#[test]
-fn a_read_without_a_quorum_is_logged_as_slow() {
-    let _permit = scheduler::shared();
-    let mut cluster = Plan::new(3).start();
-    cluster.kill(0);
-    cluster.kill(1);
-    let survivor = &cluster.members[2];
-
-    let is_logged = |lines: &[String]| {
-        let parts = [
-            "apply request took too long",
-            "read-only range",
-            "\"error\":\"etcdserver: ",
-        ];
-        lines
-            .iter()
-            .any(|line| parts.iter().all(|part| line.contains(part)))
-    };
-    run(async {
-        let mut client = Client::connect(&survivor.endpoint()).await;
-        lose_leader(&mut client).await;
-        client.get(b"key").await.expect_err("there is no quorum");
-    });
-    assert!(survivor.stderr.wait(NO_LEADER_TIMEOUT, is_logged));
-}

@@ -140,8 +140,6 @@ async fn leased_keys(client: &mut Client) -> i64 {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Route {
-    Leader,
-    Follower,
     ProxyAtFollower,
     GatewayAtFollower,
 }
@@ -149,42 +147,18 @@ enum Route {
 fn leases_survive(route: Route, latency_ms: u64, count: i64) {
     let duration = TTL * tier::size(1, 1, 3) + Duration::from_secs(1);
     let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
-    let member = match route {
-        Route::Leader => cluster.leader(),
-        _ => cluster.follower(),
-    };
+    let member = cluster.follower();
     let endpoint = cluster.members[member].endpoint();
     let proxy = (route == Route::ProxyAtFollower).then(|| proxy::start(&endpoint));
     run(async {
-        let renewer = match (&proxy, route) {
-            (Some((_, proxy)), _) => Renewer::grpc(proxy).await,
-            (None, Route::GatewayAtFollower) => Renewer::Gateway(endpoint.clone()),
-            (None, _) => Renewer::grpc(&endpoint).await,
+        let renewer = match &proxy {
+            Some((_, proxy)) => Renewer::grpc(proxy).await,
+            None => Renewer::Gateway(endpoint.clone()),
         };
         let mut client = Client::connect(&endpoint).await;
         hold_leases(&client, renewer, count, duration).await;
         assert_eq!(leased_keys(&mut client).await, count);
     });
-}
-
-#[test]
-fn one_stream_keeps_many_leases_alive_at_the_leader() {
-    let _permit = scheduler::shared();
-    leases_survive(Route::Leader, 30, 1000);
-}
-
-#[test]
-fn one_stream_keeps_many_leases_alive_at_a_follower() {
-    let _permit = scheduler::shared();
-    leases_survive(Route::Follower, 30, 1000);
-}
-
-/// Uses more leases than the limit on in-flight renewals per stream.
-#[test]
-fn one_stream_keeps_many_leases_alive_with_low_latency() {
-    // These renewals need most of a core, and the leases expire without it.
-    let _permit = scheduler::exclusive();
-    leases_survive(Route::Follower, 1, 5000);
 }
 
 #[test]

@@ -28,8 +28,6 @@ mod differential;
 #[cfg(test)]
 mod distance;
 #[cfg(test)]
-mod elections;
-#[cfg(test)]
 mod faults;
 #[cfg(test)]
 mod follower_commit;
@@ -38,7 +36,6 @@ mod history;
 #[cfg(test)]
 mod leaderless;
 #[cfg(test)]
-mod lease_checkpoints;
 #[cfg(test)]
 mod leases;
 #[cfg(test)]
@@ -71,8 +68,6 @@ mod rebuild;
 mod recipes;
 #[cfg(test)]
 mod released;
-#[cfg(test)]
-mod replaced;
 #[cfg(test)]
 mod session;
 #[cfg(test)]

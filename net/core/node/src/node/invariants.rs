@@ -1,6 +1,6 @@
 //! The invariants that debug builds assert in every turn.
 //!
-//! They hold under every fault that the simulators inject. Each check takes constant time and changes no state, so that debug and
+//! They hold under every fault that the simulator injects. Each check takes constant time and changes no state, so that debug and
 //! release builds behave alike.
 
 use super::Node;
@@ -48,7 +48,7 @@ impl<D: Disk> Node<D> {
         );
     }
 
-    /// A planted bug tests the simulators' own checkers, so an assertion must not stop the member first.
+    /// A planted bug tests the simulator's own checkers, so an assertion must not stop the member first.
     fn has_planted_bug(&self) -> bool {
         self.options.planted != Planted::default()
     }

@@ -89,6 +89,25 @@ fn a_large_group_is_accepted_after_thousands_of_later_ones() {
     );
 }
 
+/// The simulator cannot find this planted bug, because its connections duplicate no message.
+#[test]
+fn a_duplicate_is_applied_only_by_a_leader_that_takes_repeats() {
+    let planted = Planted::named("repeat-taken").unwrap();
+    for (planted, revision) in [(Planted::default(), 2), (planted, 3)] {
+        let mut cluster = Cluster::configured(3, 0, 1 << 20, 64 << 10, |cluster| {
+            cluster.planted.extend((1..=3).map(|id| (id, planted)));
+        });
+        let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+        let term = cluster.node(leader).consensus().term();
+        let group = cluster.group(1, follower, b"a", b"1");
+        for _ in 0..2 {
+            cluster.deliver_message(follower, leader, term, group.clone());
+            cluster.settle();
+        }
+        assert_eq!(cluster.node(leader).state().revision, revision);
+    }
+}
+
 #[test]
 fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);

@@ -3,7 +3,7 @@
 use super::Cluster;
 use reeve_engine::command::{Body, LEASE_CHECKPOINT_FORMAT, LeaseGrant, LeaseRevoke};
 use reeve_engine::jump::Jump;
-use reeve_node::{LeaseRequest, LeaseResponse, force_with_jump, reset_copied_checkpoints};
+use reeve_node::{LeaseRequest, LeaseResponse, Planted, force_with_jump, reset_copied_checkpoints};
 use reeve_raft::MemberId;
 
 const LEASE: i64 = 9;
@@ -213,9 +213,18 @@ fn a_leader_without_the_gate_resets_a_checkpoint_before_it_confirms_a_renewal() 
     assert_eq!(cluster.remaining(), Some(TTL + 1));
 }
 
-#[test]
-fn a_new_leader_respects_a_reset_that_it_has_not_applied() {
-    let mut cluster = cluster_with_lease(LEASE_CHECKPOINT_FORMAT, 300);
+/// The remaining TTL at a new leader that has stored the reset of a checkpoint, but has not applied it.
+fn remaining_after_an_unapplied_reset(planted: Planted) -> Option<i64> {
+    let mut cluster = Cluster::configured(3, 0, 1 << 20, 1 << 20, |cluster| {
+        open_gate(cluster);
+        cluster.comparison_ticks = 0;
+        cluster.planted.insert(2, planted);
+    });
+    grant_lease(&mut cluster, LEASE_CHECKPOINT_FORMAT, 300);
+
+    // The member would otherwise commit the reset by itself, and apply it before it leads.
+    let mode = reeve_raft::FollowerCommit::Off;
+    cluster.node(2).set_follower_commit(mode);
     cluster.partitioned.insert(3);
     let renewal = LeaseRequest::KeepAlive(LEASE);
     cluster
@@ -225,7 +234,15 @@ fn a_new_leader_respects_a_reset_that_it_has_not_applied() {
     cluster.run_until_stored(1, 2);
     cluster.partitioned = [1].into();
     assert!(cluster.checkpoint_on(2).is_some());
-    assert!(cluster.remaining() >= Some(TTL));
+    cluster.remaining()
+}
+
+#[test]
+fn a_new_leader_respects_a_reset_that_it_has_not_applied() {
+    assert!(remaining_after_an_unapplied_reset(Planted::default()) >= Some(TTL));
+
+    let planted = Planted::named("unapplied-reset").unwrap();
+    assert!(remaining_after_an_unapplied_reset(planted) < Some(TTL));
 }
 
 #[test]

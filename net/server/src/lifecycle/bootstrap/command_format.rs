@@ -5,7 +5,6 @@ use reeve_engine::command::COMMAND_FORMAT;
 
 /// The highest command format that this process can read.
 pub(crate) fn command_format() -> u64 {
-    #[cfg(feature = "simulation")]
     if let Some(host) = crate::runtime::simulation::host() {
         return host.command_format();
     }

@@ -10,6 +10,7 @@
 use crate::config::Url;
 use crate::replica::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION};
 use crate::replica::storage::FatalError;
+use crate::runtime::parallel;
 use reeve_engine::btree::Reader;
 use reeve_engine::mvcc::{Budget, HashKvTask, KvHash, Refusal};
 use reeve_engine::pages::{PageAccessError, PageSpace};
@@ -79,18 +80,8 @@ pub(crate) fn compare(
     peers: &[MemberRecord],
     client: &PeerClient,
 ) -> Result<(), CheckError> {
-    let remote = std::thread::scope(|scope| {
-        let queries: Vec<_> = peers
-            .iter()
-            .map(|peer| {
-                scope.spawn(move || fetch_hash(cluster, stored.hash_revision, peer, client))
-            })
-            .collect();
-        let joined = queries.into_iter().map(|query| {
-            let failed = |_| RemoteHash::Unavailable("the request thread panicked".to_owned());
-            query.join().unwrap_or_else(failed)
-        });
-        joined.collect::<Vec<RemoteHash>>()
+    let remote = parallel::map(peers, |peer| {
+        fetch_hash(cluster, stored.hash_revision, peer, client)
     });
     let mut differing = Vec::new();
     for (peer, remote) in peers.iter().zip(remote) {

@@ -360,6 +360,9 @@ fn wal_identity(wal_directory: &Path) -> Result<Option<Identity>, FatalError> {
     if !has_wal(wal_directory) {
         return Ok(None);
     }
+    if let Some(host) = crate::runtime::simulation::host() {
+        return host.peek_wal().map_err(|error| FatalError::from(&error));
+    }
     // Reading the first block does not need an io_uring.
     let disk = FileDisk::new(Access::Threads);
     let mut disk = disk.map_err(|error| error.to_string())?;

@@ -1,11 +1,5 @@
 //! Starts the reactors (event loop threads) and listeners, and shuts them down gracefully.
 
-#[cfg(feature = "simulation")]
-mod simulated;
-
-#[cfg(feature = "simulation")]
-pub use simulated::{PoolUsage, SimulatedProcess};
-
 use super::announce::{Address, announce};
 use super::control::{Control, Phase};
 use super::memory::default_reactors;
@@ -99,40 +93,13 @@ where
         reeve_platform::process::raise_open_file_limit()
     };
 
-    // The ports are bound before the setups, so that a busy one is reported before the recovery. Clients wait in the listen queues.
-    let credentials = Credentials::for_clients(config)?;
-    let listeners = bind_clients(config).map_err(FatalError::other)?;
-    on_bound(&listeners);
-    let metrics = bind_metrics(config).map_err(FatalError::other)?;
-
-    let has_secure = listeners.iter().any(|listener| listener.is_secure);
-    let count = reactor_count(config);
-    let metrics = (!metrics.is_empty())
-        .then(|| MetricsPort::new(metrics, limits(config), Arc::clone(&credentials)));
-    let shared = Arc::new(Shared {
-        stop: StopSignal::new(count),
-        kill: StopSignal::new(count),
-        control: control.cloned(),
-        addresses: listeners.iter().filter_map(Address::of).collect(),
-        console: Console::path_and_mode(config),
-        metrics: Mutex::new(metrics),
-        credentials: has_secure.then_some(credentials),
-        listeners: ListenerSet::new(listeners, count, descriptors),
-        limits: limits(config),
-        grace: request_timeout(config),
-        count,
-        unready: AtomicUsize::new(count),
-        drained: AtomicUsize::new(0),
-        serving: AtomicUsize::new(count),
-        failure: Mutex::new(None),
-    });
-
+    let shared = Shared::bind(config, control, descriptors, on_bound)?;
     let body = {
         let shared = Arc::clone(&shared);
         move |index| run_until_killed(index, Arc::clone(&shared), setup.clone())
     };
     // After a failure, the reactors that have started would wait for the others forever.
-    let running = Reactors::start(count, body)
+    let running = Reactors::start(shared.count, body)
         .inspect_err(|_| shared.kill.raise_for(Stop::Killed))
         .map_err(FatalError::other)?;
     running.join().map_err(FatalError::other)?;
@@ -142,7 +109,7 @@ where
 }
 
 /// State shared by all reactors.
-struct Shared {
+pub(super) struct Shared {
     stop: StopSignal,
     /// Makes all reactors drop their tasks at once. The data on disk is then as after a crash.
     kill: StopSignal,
@@ -171,6 +138,41 @@ struct Shared {
 }
 
 impl Shared {
+    /// Binds the ports before the setups, so that a busy one is reported before the recovery. Clients wait in the listen queues.
+    pub(super) fn bind(
+        config: &Config,
+        control: Option<&Arc<Control>>,
+        descriptors: u64,
+        on_bound: impl FnOnce(&[UrlListener]),
+    ) -> Result<Arc<Self>, FatalError> {
+        let credentials = Credentials::for_clients(config)?;
+        let listeners = bind_clients(config).map_err(FatalError::other)?;
+        on_bound(&listeners);
+        let metrics = bind_metrics(config).map_err(FatalError::other)?;
+
+        let has_secure = listeners.iter().any(|listener| listener.is_secure);
+        let count = reactor_count(config);
+        let metrics = (!metrics.is_empty())
+            .then(|| MetricsPort::new(metrics, limits(config), Arc::clone(&credentials)));
+        Ok(Arc::new(Shared {
+            stop: StopSignal::new(count),
+            kill: StopSignal::new(count),
+            control: control.cloned(),
+            addresses: listeners.iter().filter_map(Address::of).collect(),
+            console: Console::path_and_mode(config),
+            metrics: Mutex::new(metrics),
+            credentials: has_secure.then_some(credentials),
+            listeners: ListenerSet::new(listeners, count, descriptors),
+            limits: limits(config),
+            grace: request_timeout(config),
+            count,
+            unready: AtomicUsize::new(count),
+            drained: AtomicUsize::new(0),
+            serving: AtomicUsize::new(count),
+            failure: Mutex::new(None),
+        }))
+    }
+
     fn fail(&self, error: FatalError) {
         if let Ok(mut failure) = self.failure.lock() {
             failure.get_or_insert(error);
@@ -179,7 +181,7 @@ impl Shared {
     }
 
     /// Why the reactors have exited. A failed setup takes precedence, even if a signal arrived before it.
-    fn take_outcome(&self) -> Result<Stop, FatalError> {
+    pub(super) fn take_outcome(&self) -> Result<Stop, FatalError> {
         if let Some(error) = self.failure.lock().ok().and_then(|mut slot| slot.take()) {
             return Err(error);
         }
@@ -254,7 +256,7 @@ async fn stop_on_request(shared: Arc<Shared>) {
 }
 
 /// The main task of one reactor.
-async fn run<S, F, E>(index: usize, shared: Arc<Shared>, setup: S)
+pub(super) async fn run<S, F, E>(index: usize, shared: Arc<Shared>, setup: S)
 where
     S: Fn(ReactorSetup) -> F,
     F: Future<Output = Result<Service, E>> + 'static,

@@ -11,8 +11,6 @@ mod replay_prefetch;
 mod revision;
 mod sequencer;
 mod services;
-#[cfg(feature = "simulation")]
-mod simulated;
 mod v2;
 
 use super::control::Control;
@@ -35,6 +33,7 @@ use reeve_engine::lease::minimum_ttl;
 use services::ReactorServices;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,7 +45,7 @@ const STOP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The member's state that all reactors share, during startup and afterwards.
 pub(super) struct Member {
-    config: Config,
+    pub(super) config: Config,
     files: DataDirectory,
     identity: ServerIdentity,
     bootstrap: Bootstrap,
@@ -126,7 +125,12 @@ impl Member {
         self: &Arc<Self>,
         control: Option<&Arc<Control>>,
     ) -> Result<Stop, FatalError> {
-        match (self.run_reactors(control), self.published.fatal_error()) {
+        self.explain(self.run_reactors(control))
+    }
+
+    /// The outcome of the member, given that of its reactors.
+    pub(super) fn explain(&self, outcome: Result<Stop, FatalError>) -> Result<Stop, FatalError> {
+        match (outcome, self.published.fatal_error()) {
             // The node can fail while the reactors wait for a leader. Their setups then fail only as a consequence.
             (Err(_), Some(error))
             | (Ok(Stop::Failed), Some(error @ FatalError::NeedsRepair(_))) => Err(error),
@@ -134,20 +138,27 @@ impl Member {
         }
     }
 
+    /// The steps before the reactors start. Breaks if they must not.
+    pub(super) fn prepare(&self, is_embedded: bool) -> ControlFlow<Stop> {
+        // This precedes the recovery, so that corrupt data cannot lead to a self-repair.
+        if self.stays_removed() {
+            self.report_removal();
+            return ControlFlow::Break(Stop::Removed);
+        }
+
+        // An embedding program expects its member at once.
+        if !is_embedded && self.may_have_former_peers() {
+            self.mark_unconfirmed();
+        }
+        ControlFlow::Continue(())
+    }
+
     fn run_reactors(self: &Arc<Self>, control: Option<&Arc<Control>>) -> Result<Stop, FatalError> {
         if let Some(control) = control {
             control.set_member(self.identity.member, &self.published);
         }
-
-        // This precedes the recovery, so that corrupt data cannot lead to a self-repair.
-        if self.stays_removed() {
-            self.report_removal();
-            return Ok(Stop::Removed);
-        }
-
-        // An embedding program expects its member at once.
-        if control.is_none() && self.may_have_former_peers() {
-            self.mark_unconfirmed();
+        if let ControlFlow::Break(stop) = self.prepare(control.is_some()) {
+            return Ok(stop);
         }
 
         let on_bound = |listeners: &[UrlListener]| {
@@ -171,7 +182,10 @@ impl Member {
     }
 
     /// Sets up one reactor's services. The sequencer's reactor starts the node, and the others wait for it.
-    async fn set_up_reactor(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, SetupError> {
+    pub(super) async fn set_up_reactor(
+        self: Arc<Self>,
+        setup: ReactorSetup,
+    ) -> Result<Service, SetupError> {
         // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
         // set.
         let peer_source = Rc::default();

@@ -12,18 +12,20 @@ mod opening;
 mod proxy;
 mod self_repair;
 mod serve;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod waiting;
 
 pub use crate::lifecycle::migration::rehearse;
 pub use crate::replica::storage::FatalError;
 pub use host::adapt_to_host;
 pub use launch::reactor_count;
-#[cfg(feature = "simulation")]
-pub use launch::{PoolUsage, SimulatedProcess};
 pub use memory::configure_allocator;
 #[cfg(feature = "full")]
 pub use proxy::run_proxy;
 pub use self_repair::{repair_if_due, restart_for_repair};
+#[cfg(feature = "simulation")]
+pub use simulated::{PoolUsage, SimulatedProcess};
 
 pub(crate) use control::{Control, Phase};
 pub(crate) use memory::{fit_into_memory, lock_memory};

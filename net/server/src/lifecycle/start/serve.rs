@@ -6,7 +6,7 @@ use super::member::Member;
 use super::opening::{Opened, open_directory};
 use crate::config::{COMMIT, Config, REEVE_VERSION, RootPassword};
 use crate::lifecycle::binding::{bind_clients, bind_metrics, bind_peers};
-use crate::replica::storage::FatalError;
+use crate::replica::storage::{DataDirectory, FatalError};
 use crate::runtime::log;
 use crate::runtime::reactor::Stop;
 use crate::runtime::transport::BindError;
@@ -29,10 +29,20 @@ pub(crate) fn serve(
     root_password: Option<RootPassword>,
     control: Option<&Arc<Control>>,
 ) -> Result<Stop, FatalError> {
+    // The directory stays locked until the member has stopped.
+    let (member, _directory) = open_member(config)?;
+    if let Some(password) = root_password {
+        member.require_authentication(password);
+    }
+
+    member.run(control)
+}
+
+/// Decides how the member starts on its data directory, locks that, and binds the peer port. Blocks.
+pub(super) fn open_member(config: &Config) -> Result<(Arc<Member>, DataDirectory), FatalError> {
     // This comes first, so that a refused configuration changes no file.
     config.check_restrictions().map_err(FatalError::other)?;
 
-    // `directory` holds the locks until the member has stopped.
     let Opened {
         config,
         directory,
@@ -45,11 +55,7 @@ pub(crate) fn serve(
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(FatalError::other)?;
     let member = Member::new(config, &directory, bootstrap, reactors, peers, credentials)?;
-    if let Some(password) = root_password {
-        member.require_authentication(password);
-    }
-
-    member.run(control)
+    Ok((member, directory))
 }
 
 fn log_configuration(config: &Config) {

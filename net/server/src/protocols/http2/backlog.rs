@@ -43,7 +43,6 @@ impl Connection {
         for (call, number) in ready.into_iter().zip(1_usize..) {
             if !is_late && number.is_multiple_of(CALLS_PER_CHECK) {
                 // Simulated time advances only at yield points.
-                #[cfg(feature = "simulation")]
                 crate::runtime::simulation::yield_point();
                 is_late = started_at.elapsed() > INLINE_TIME_SLICE;
             }

@@ -147,7 +147,6 @@ impl HashingThread {
     /// Starts the thread.
     pub(crate) fn start() -> std::io::Result<Self> {
         let shared = Arc::<SharedQueue>::default();
-        #[cfg(feature = "simulation")]
         if crate::runtime::simulation::host().is_some() {
             return Ok(HashingThread(Arc::new(StopOnDrop(shared))));
         }
@@ -174,7 +173,6 @@ impl HashingThread {
         id: Option<JobId>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
-        #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             crate::runtime::reactor::sleep(host.thread_delay()).await;
             return Ok(work());

@@ -137,7 +137,6 @@ impl LaneQueue {
     }
 
     /// Counts as an outstanding load for the time that a simulated thread takes.
-    #[cfg(feature = "simulation")]
     pub(super) async fn simulate_load(&self, delay: std::time::Duration) {
         struct Outstanding<'a>(&'a Shared);
         impl Drop for Outstanding<'_> {

@@ -64,7 +64,8 @@ impl Pager {
     /// pager is dropped.
     pub(crate) fn start(space: &Arc<PageSpace>, threads: usize) -> std::io::Result<Pager> {
         let lanes = PagerLane::ALL.map(LaneQueue::new);
-        for _ in 0..threads {
+        let has_threads = crate::runtime::simulation::host().is_none();
+        for _ in 0..threads * usize::from(has_threads) {
             lanes.iter().try_for_each(LaneQueue::add_thread)?;
         }
         Ok(Pager {
@@ -124,7 +125,6 @@ impl Pager {
         }
 
         let queue = &self.lanes[lane as usize];
-        #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             queue.simulate_load(host.thread_delay()).await;
             return Ok(self.space.load_pages(&faults)?);

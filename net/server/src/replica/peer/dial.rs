@@ -186,9 +186,8 @@ async fn resolve(
 }
 
 async fn connect_tcp(address: SocketAddr, from: Option<IpAddr>) -> io::Result<Rc<Socket>> {
-    #[cfg(feature = "simulation")]
     if let Some(host) = crate::runtime::simulation::host() {
-        let socket = crate::runtime::simulation::SimulatedSocket(host.connect(address).await?);
+        let socket = crate::runtime::simulation::SimulatedSocket::new(host.connect(address).await?);
         return Ok(Rc::new(Socket::new(Stream::Simulated(socket))));
     }
     let domain = socket2::Domain::for_address(address);

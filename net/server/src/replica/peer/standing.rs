@@ -67,7 +67,8 @@ pub(super) fn judge(encounter: Encounter) -> Result<(), OriginMismatch> {
         // If the peer has started in this log too, each could say the same of the other, so the majority decides.
         let is_later_log =
             |own: StatedOrigin| own.log.conflicts_with(peer.log) && !own.has(RECIPIENT_HAS_STARTED);
-        if standing == Standing::Founder && own.is_some_and(is_later_log) {
+        let is_refounded = standing == Standing::Founder && own.is_some_and(is_later_log);
+        if is_refounded && !is_planted(Bug::FormerPeersIgnored) {
             return Err(OriginMismatch::Refounded);
         }
     }

@@ -88,7 +88,6 @@ impl Scrubber {
             is_watched: AtomicBool::new(false),
             was_written: AtomicBool::new(false),
         });
-        #[cfg(feature = "simulation")]
         if crate::runtime::simulation::host().is_some() {
             return Ok(Scrubber {
                 shared,

@@ -118,7 +118,6 @@ impl Pages {
     /// Switches to the store of a newly installed snapshot, and offers each of the `reactors` a reader for it.
     pub(super) fn switch_store(&mut self, node: &Node<TimedDisk>, reactors: usize) {
         self.pager = self.pager.for_space(node.reader().space());
-        #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             host.store_opened(node.reader());
         }

@@ -379,6 +379,10 @@ impl Sequencer {
 
     /// Acts on the node's output, and sends its messages and replies.
     fn emit_output(&mut self, now: Instant) {
+        if let Some(host) = crate::runtime::simulation::host() {
+            host.observe(self.node.consensus(), self.node.state(), &self.turn);
+        }
+
         // The store comes first, because this turn's page loads and replies refer to the new one.
         if std::mem::take(&mut self.turn.store_replaced) {
             self.replace_store();

@@ -93,7 +93,6 @@ struct LimitFiles {
 
 impl LimitFiles {
     fn memory_limit(&mut self) -> Option<u64> {
-        #[cfg(feature = "simulation")]
         if let Some(host) = crate::runtime::simulation::host() {
             return Some(host.memory_limit());
         }

@@ -16,7 +16,7 @@ pub(crate) struct DataDirectory {
     pages: PathBuf,
     write_ahead_log: PathBuf,
     locks: Locks,
-    /// `member`, and the directories of the page file and the WAL. A simulated member has none.
+    /// `member`, and the directories of the page file and the WAL.
     opened: Vec<Directory>,
 }
 
@@ -70,19 +70,6 @@ impl DataDirectory {
             write_ahead_log,
             locks,
         })
-    }
-
-    /// The directory of a simulated process. Its path is below a device file, so no real file can be created in it.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn simulated() -> Self {
-        let layout = Layout::new(Path::new("/dev/null"), None);
-        Self {
-            pages: layout.database(),
-            write_ahead_log: layout.etcd_wal(),
-            layout,
-            locks: Locks::default(),
-            opened: Vec::new(),
-        }
     }
 
     /// Waits briefly until no process holds the locks and no writes of an exited process are in flight. Only then is it safe to

@@ -16,7 +16,6 @@ pub(crate) fn padding_bytes(wal_directory: &Path, log_bytes: u64) -> u64 {
 
 /// The statistics of the file system that contains `path`, or will contain it once it is created.
 fn volume(path: &Path) -> Option<rustix::fs::StatVfs> {
-    #[cfg(feature = "simulation")]
     if crate::runtime::simulation::host().is_some() {
         return None;
     }

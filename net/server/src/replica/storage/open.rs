@@ -113,7 +113,7 @@ pub(crate) struct Storage {
     pub(crate) disk: TimedDisk,
     pub(crate) log: Recovered,
     pub(crate) store: OpenedStore,
-    pub(crate) page_files: MappedPageFiles,
+    pub(crate) page_files: Box<dyn PageFiles>,
 }
 
 /// Opens the WAL and the page file, or creates them for a new member. Blocks.
@@ -193,7 +193,7 @@ pub(crate) fn open_storage(
         disk,
         log,
         store,
-        page_files,
+        page_files: Box::new(page_files),
     })
 }
 
@@ -228,7 +228,7 @@ fn sizes(pages: &Path) -> StoreOptions {
 
 /// The page file, and the new page files that are built next to it from snapshots.
 #[derive(Debug)]
-pub(crate) struct MappedPageFiles {
+struct MappedPageFiles {
     pages: PathBuf,
     wal: PathBuf,
     namespace: Namespace,

@@ -6,7 +6,6 @@ use std::path::Path;
 
 /// The volume on which `path` is or will be.
 pub(super) fn volume_of(path: &Path) -> Volume {
-    #[cfg(feature = "simulation")]
     if crate::runtime::simulation::host().is_some() {
         return Volume::default();
     }

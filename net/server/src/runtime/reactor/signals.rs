@@ -6,7 +6,6 @@ use std::io;
 
 /// Waits for SIGTERM or SIGINT and returns its number. Only one reactor may call this.
 pub(crate) async fn stop_signal() -> io::Result<i32> {
-    #[cfg(feature = "simulation")]
     if let Some(host) = crate::runtime::simulation::host() {
         return Ok(std::future::poll_fn(|context| host.poll_stop_signal(context)).await);
     }

@@ -216,7 +216,6 @@ impl Acceptor {
     }
 
     async fn readable(&self) -> io::Result<()> {
-        #[cfg(feature = "simulation")]
         if let Listener::Simulated(listener) = self.listener.get_ref() {
             return listener.readable().await;
         }
@@ -237,11 +236,10 @@ impl Acceptor {
                 stream.set_nonblocking(true)?;
                 Ok((Stream::Unix(stream), RemoteAddress::Unix(path.clone())))
             }
-            #[cfg(feature = "simulation")]
             Listener::Simulated(listener) => {
                 let accepted = listener.with(|host, id| host.accept(id));
                 let (id, remote) = accepted.ok_or(io::ErrorKind::WouldBlock)?;
-                let socket = crate::runtime::simulation::SimulatedSocket(id);
+                let socket = crate::runtime::simulation::SimulatedSocket::new(id);
                 Ok((Stream::Simulated(socket), RemoteAddress::Ip(remote)))
             }
         }

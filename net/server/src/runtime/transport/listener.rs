@@ -1,5 +1,6 @@
 //! Listening TCP and Unix sockets.
 
+use crate::runtime::simulation::{self, SimulatedSocket};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockAddr, Type};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -93,8 +94,7 @@ pub(crate) enum Listener {
     /// A Unix socket and its path.
     Unix(UnixListener, PathBuf),
     /// A listener of a simulated process.
-    #[cfg(feature = "simulation")]
-    Simulated(crate::runtime::simulation::SimulatedSocket),
+    Simulated(SimulatedSocket),
 }
 
 impl Listener {
@@ -106,6 +106,10 @@ impl Listener {
     pub(crate) fn bind(address: &ListenAddress, reuse_port: bool) -> Result<Listener, BindError> {
         let bound = match address {
             ListenAddress::Tcp(at) => {
+                if let Some(host) = simulation::host() {
+                    let socket = SimulatedSocket::new(host.listen(at.port()));
+                    return Ok(Listener::Simulated(socket));
+                }
                 bind_tcp(*at, |at| bind_family(at, reuse_port)).map(Listener::Tcp)
             }
             ListenAddress::Unix(path) => {
@@ -127,7 +131,6 @@ impl Listener {
         match self {
             Listener::Tcp(listener) => listener.local_addr().map(ListenAddress::Tcp),
             Listener::Unix(_, path) => Ok(ListenAddress::Unix(path.clone())),
-            #[cfg(feature = "simulation")]
             Listener::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
@@ -138,7 +141,6 @@ impl AsFd for Listener {
         match self {
             Listener::Tcp(listener) => listener.as_fd(),
             Listener::Unix(listener, _) => listener.as_fd(),
-            #[cfg(feature = "simulation")]
             Listener::Simulated(listener) => listener.as_fd(),
         }
     }

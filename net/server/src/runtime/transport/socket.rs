@@ -18,7 +18,6 @@ pub(crate) enum Stream {
     /// A Unix socket.
     Unix(UnixStream),
     /// A connection of a simulated process.
-    #[cfg(feature = "simulation")]
     Simulated(crate::runtime::simulation::SimulatedSocket),
 }
 
@@ -27,7 +26,6 @@ impl AsFd for Stream {
         match self {
             Stream::Tcp(stream) => stream.as_fd(),
             Stream::Unix(stream) => stream.as_fd(),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(socket) => socket.as_fd(),
         }
     }
@@ -60,7 +58,6 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).read(into),
             Stream::Unix(stream) => (&*stream).read(into),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(socket) => socket.with(|host, id| host.read(id, into)),
         })
     }
@@ -70,7 +67,6 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write(bytes),
             Stream::Unix(stream) => (&*stream).write(bytes),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(socket) => {
                 socket.with(|host, id| host.write(id, &[IoSlice::new(bytes)]))
             }
@@ -82,14 +78,12 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write_vectored(pieces),
             Stream::Unix(stream) => (&*stream).write_vectored(pieces),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(socket) => socket.with(|host, id| host.write(id, pieces)),
         })
     }
 
     /// Waits until the socket is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
-        #[cfg(feature = "simulation")]
         if let Stream::Simulated(socket) = self.stream.get_ref() {
             return socket.readable().await;
         }
@@ -98,7 +92,6 @@ impl Socket {
 
     /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
-        #[cfg(feature = "simulation")]
         if let Stream::Simulated(socket) = self.stream.get_ref() {
             return socket.writable().await;
         }
@@ -150,7 +143,6 @@ impl Socket {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.take_error(),
             Stream::Unix(stream) => stream.take_error(),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(_) => Ok(None),
         }
     }
@@ -162,7 +154,6 @@ impl Socket {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => Ok(set_tcp_user_timeout(stream, milliseconds)?),
             Stream::Unix(_) => Ok(()),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(_) => Ok(()),
         }
     }
@@ -175,7 +166,6 @@ impl Socket {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => SockRef::from(stream).set_tcp_notsent_lowat(bytes),
             Stream::Unix(_) => Ok(()),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(_) => Ok(()),
         }
     }
@@ -186,7 +176,6 @@ impl Socket {
         let _ = match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.shutdown(how),
             Stream::Unix(stream) => stream.shutdown(how),
-            #[cfg(feature = "simulation")]
             Stream::Simulated(socket) => return socket.with(|host, id| host.shutdown(id, how)),
         };
     }

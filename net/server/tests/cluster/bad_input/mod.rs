@@ -1,8 +1,7 @@
 //! Invalid peer traffic from members and unknown peers. The traffic must be rejected with a clear message in the logs of the sender
 //! and the receiver, and must not affect healthy members.
 
-mod data_loss;
-mod impostors;
+mod handshakes;
 mod noise;
 mod raw_peer;
 mod replay;

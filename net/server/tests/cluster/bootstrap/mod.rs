@@ -4,7 +4,6 @@
 mod discovery;
 mod discovery_client;
 mod name_server;
-mod one_way;
 mod srv;
 
 use reeve_testing::server::{Launch, Membership};

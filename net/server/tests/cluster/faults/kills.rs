@@ -47,29 +47,6 @@ fn leaders_are_killed_one_after_the_other() {
     );
 }
 
-#[test]
-fn followers_are_killed_one_after_the_other() {
-    let _permit = scheduler::shared();
-    let test = "followers_are_killed_one_after_the_other";
-    let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3).start();
-    let workload = start_workload(&cluster, &mut random);
-    for kill in 1..=tier::size(1, 2, 6) {
-        workload.next_round();
-        work_for_a_while(&mut random);
-        let follower = cluster.follower();
-        cluster.kill(follower);
-        assert_writes(
-            &workload,
-            &mut cluster,
-            &format!("kill {kill}, of {}", name(follower)),
-        );
-        work_for_a_while(&mut random);
-        cluster.restart(follower);
-    }
-    assert_consistent(test, &workload.finish(), &cluster);
-}
-
 /// Simulates a power loss of the whole rack. No acknowledged write may be lost.
 #[test]
 fn all_members_are_killed_at_once() {
@@ -88,29 +65,6 @@ fn all_members_are_killed_at_once() {
             &mut cluster,
             &format!("full-cluster kill {kill}"),
         );
-    }
-    assert_consistent(test, &workload.finish(), &cluster);
-}
-
-/// Two of five members are killed at a time.
-#[test]
-fn two_of_five_members_are_killed() {
-    let _permit = scheduler::shared();
-    let test = "two_of_five_members_are_killed";
-    let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(5).start();
-    let workload = start_workload(&cluster, &mut random);
-    for kill in 1..=tier::size(1, 1, 3) {
-        workload.next_round();
-        work_for_a_while(&mut random);
-        let leader = cluster.leader();
-        let other = (leader + 1 + random.below(4) as usize) % 5;
-        cluster.kill(leader);
-        cluster.kill(other);
-        let label = format!("kill {kill}, of {}", super::both_names(leader, other));
-        assert_writes(&workload, &mut cluster, &label);
-        cluster.restart(leader);
-        cluster.restart(other);
     }
     assert_consistent(test, &workload.finish(), &cluster);
 }

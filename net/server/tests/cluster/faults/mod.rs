@@ -11,13 +11,12 @@ mod partitions;
 mod pauses;
 mod permanent;
 mod slow_disks;
-mod stalls;
 pub mod volume;
 
 use std::time::Duration;
 
 use crate::history::Workload;
-use crate::members::{Cluster, name};
+use crate::members::Cluster;
 use reeve_testing::random::Random;
 
 /// The number of concurrent clients.
@@ -46,8 +45,4 @@ pub fn assert_writes(workload: &Workload, cluster: &mut Cluster, what: &str) {
 /// Lets the clients run for a random time.
 fn work_for_a_while(random: &mut Random) {
     std::thread::sleep(Duration::from_millis(100 + random.below(500)));
-}
-
-fn both_names(one: usize, other: usize) -> String {
-    format!("{} and {}", name(one), name(other))
 }

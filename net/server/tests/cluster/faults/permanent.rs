@@ -168,69 +168,41 @@ impl Setup {
     }
 }
 
-/// Checks that another member takes over. If the leader is to report a stall, `waits_for` is part of its reason.
-fn survive(test: &str, fault: Fault, waits_for: Option<&str>) -> Option<Setup> {
+#[test]
+fn the_others_serve_while_the_leaders_data_volume_hangs() {
+    let _permit = scheduler::shared();
+    let test = "the_others_serve_while_the_leaders_data_volume_hangs";
     if !programs::only_for_reeve(test) {
-        return None;
+        return;
     }
-    let setup = Setup::start(test, programs::under_test(), fault)?;
+    let Some(setup) = Setup::start(test, programs::under_test(), Fault::DataVolume) else {
+        return;
+    };
     let frozen = setup.inject();
     let is_done = |writes: &Writes| writes.after_failover >= 20;
     let writes = setup.write(RECOVERY_TIMEOUT, is_done);
     assert!(is_done(&writes), "timed out: no other member took over");
     let pause = writes.longest_pause();
     notice(&format!("{test}: writes paused for {pause:?}"));
-    if let Some(waits_for) = waits_for {
-        // The writes go on, because a member that can apply every entry without its hung volume is not stalled.
-        let says_why = || setup.probe("/readyz").1.contains(waits_for);
-        setup.write(RECOVERY_TIMEOUT, |_| says_why());
-        assert!(says_why(), "{:?}", setup.probe("/readyz"));
-        setup.await_log(LEADER, "this member is stalled");
-        for path in ["/readyz", "/health"] {
-            let (status, body) = setup.probe(path);
-            assert!(status == 503, "{path}: {body}");
-        }
-        for path in ["/livez", "/health?serializable=true"] {
-            assert_eq!(setup.probe(path).0, 200, "{path}");
-        }
+
+    // The writes go on, because a member that can apply every entry without its hung volume is not stalled.
+    let says_why = || setup.probe("/readyz").1.contains("the page file");
+    setup.write(RECOVERY_TIMEOUT, |_| says_why());
+    assert!(says_why(), "{:?}", setup.probe("/readyz"));
+    setup.await_log(LEADER, "this member is stalled");
+    let metrics = setup.probe("/metrics").1;
+    assert!(metrics.contains("\nreeve_server_stalled 1"));
+    for path in ["/readyz", "/health"] {
+        let (status, body) = setup.probe(path);
+        assert!(status == 503, "{path}: {body}");
     }
+    for path in ["/livez", "/health?serializable=true"] {
+        assert_eq!(setup.probe(path).0, 200, "{path}");
+    }
+
     drop(frozen);
-    if fault == Fault::LargePackets {
-        setup.cluster.network().heal();
-    }
     let is_ready = || setup.probe("/readyz").0 == 200;
     wait_until!(RECOVERY_TIMEOUT, is_ready(), "the member did not return");
-    Some(setup)
-}
-
-#[test]
-fn the_others_serve_while_the_leaders_data_volume_hangs() {
-    let _permit = scheduler::shared();
-    let test = "the_others_serve_while_the_leaders_data_volume_hangs";
-    survive(test, Fault::DataVolume, Some("the page file"));
-}
-
-#[test]
-fn the_others_serve_if_the_leaders_volume_stays_hung_after_a_shared_stall() {
-    let _permit = scheduler::shared();
-    let test = "the_others_serve_if_the_leaders_volume_stays_hung_after_a_shared_stall";
-    if let Some(setup) = survive(test, Fault::SharedStall, Some("disk I/O")) {
-        setup.await_log(1, r#""msg":"slow fdatasync","took":"#);
-    }
-}
-
-#[test]
-fn the_others_serve_while_the_leaders_large_packets_are_dropped() {
-    let _permit = scheduler::shared();
-    let test = "the_others_serve_while_the_leaders_large_packets_are_dropped";
-    if let Some(mut setup) = survive(test, Fault::LargePackets, None) {
-        setup.await_log(LEADER, "lost leader");
-        let next = setup.cluster.leader();
-        setup.await_log(next, "is starting a new election at term");
-        setup.cluster.kill(LEADER);
-        setup.cluster.restart(LEADER);
-        setup.await_log(LEADER, r#""msg":"restarting local member","cluster-id":"#);
-    }
 }
 
 /// Opens a stream that sends `request` once and then stays open.

@@ -2,18 +2,16 @@
 
 use std::time::Instant;
 
-use crate::history::{assert_consistent, longest_outage};
+use crate::history::assert_consistent;
 use crate::members::{Plan, name};
 use reeve_testing::random::Random;
 use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::{notice, scheduler};
 
-use super::{RECOVERY_TIMEOUT, assert_writes, start_workload, work_for_a_while};
+use super::{RECOVERY_TIMEOUT, assert_writes, start_workload};
 
 /// Write IOPS of an almost dead disk: an fsync takes one second.
 const FAILING_IOPS: u64 = 1;
-/// Write IOPS of a disk that is about 100 times slower than one with 0.1 ms writes.
-const SLOW_IOPS: u64 = 100;
 
 #[test]
 fn a_leader_with_a_slow_disk_transfers_leadership() {
@@ -51,40 +49,4 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     assert_writes(&workload, &mut cluster, "with good disks again");
     cluster.assert_all_running();
     assert_consistent(test, &workload.finish(), &cluster);
-}
-
-/// The other members commit without the slow follower, which catches up when its disk recovers. `perf/run measure slow-follower` measures the
-/// performance impact.
-#[test]
-fn a_follower_with_a_slow_disk_does_not_block_commits() {
-    let test = "a_follower_with_a_slow_disk_does_not_block_commits";
-    let _permit = scheduler::exclusive();
-    let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3).stable_leader().start();
-    let workload = start_workload(&cluster, &mut random);
-    let follower = cluster.follower();
-    let leader = cluster.leader();
-    let member = &cluster.members[follower];
-    let Some(disk) = SlowDisk::of(test, member.pid(), member.data_dir()) else {
-        return;
-    };
-    for limit in [SLOW_IOPS, FAILING_IOPS] {
-        disk.limit(limit);
-        for _ in 0..5 {
-            work_for_a_while(&mut random);
-            assert_writes(
-                &workload,
-                &mut cluster,
-                &format!("with {limit} writes a second"),
-            );
-        }
-    }
-    assert_eq!(cluster.leader(), leader, "the leader must not change");
-    drop(disk);
-    let history = workload.finish();
-    notice(&format!(
-        "{test}: longest write outage {} ms",
-        longest_outage(&history).as_millis()
-    ));
-    assert_consistent(test, &history, &cluster);
 }

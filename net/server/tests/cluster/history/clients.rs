@@ -96,17 +96,6 @@ impl Workload {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// How many writes that were sent at or after `start` have been acknowledged so far.
-    pub fn acknowledged_sent_since(&self, start: Instant) -> usize {
-        let start = start.duration_since(self.shared.started_at);
-        let history = self.shared.history.lock();
-        let history = history.unwrap_or_else(PoisonError::into_inner);
-        history
-            .iter()
-            .filter(|operation| operation.wrote() && operation.called >= start)
-            .count()
-    }
-
     /// Waits until `more` additional writes are acknowledged. Returns `false` on timeout.
     pub fn await_writes(&self, more: u64, max_wait: Duration) -> bool {
         let target_count = self.acknowledged() + more;

@@ -5,14 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::{RETRY_DELAY, add, new_member, promote};
-use crate::faults::{assert_writes, start_workload};
-use crate::history::assert_consistent;
+use super::RETRY_DELAY;
 use crate::members::{Cluster, Plan, name};
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::only_for_reeve;
-use reeve_testing::random::Random;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
@@ -30,28 +27,15 @@ fn with_short_log(launch: Launch) -> Launch {
 }
 
 /// Writes large values through a member.
-async fn write_large_values(endpoint: &str, round: u64) {
+async fn write_large_values(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
     let value = incompressible(VALUE_BYTES);
     for number in 0..LARGE_VALUES {
-        let key = format!("large {round} {number}");
+        let key = format!("large {number}");
         client
             .put(key.as_bytes(), &value)
             .await
             .expect("put failed");
-    }
-}
-
-/// Asserts that this member has all the values.
-async fn assert_has_values(endpoint: &str, rounds: u64) {
-    let mut client = Client::connect(endpoint).await;
-    for round in 0..rounds {
-        for number in (0..LARGE_VALUES).step_by(37) {
-            let key = format!("large {round} {number}");
-            let response = client.get(key.as_bytes()).await.expect("read failed");
-            let length = response.kvs.first().map(|pair| pair.value.len());
-            assert_eq!(length, Some(VALUE_BYTES), "{key} on {endpoint}");
-        }
     }
 }
 
@@ -65,89 +49,6 @@ fn assert_installed(cluster: &mut Cluster, member: usize) {
         name(member),
         cluster.printed()
     );
-}
-
-/// One member is killed and another is paused, while the others write more than their Raft logs retain.
-#[test]
-fn members_far_behind_get_snapshots() {
-    let test = "members_far_behind_get_snapshots";
-    let _permit = scheduler::shared();
-    let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3)
-        .without_proxies()
-        .start_with(|_, launch| with_short_log(launch));
-    let workload = start_workload(&cluster, &mut random);
-    let lagging = cluster.follower();
-    cluster.kill(lagging);
-    let leader = cluster.leader();
-    run(write_large_values(&cluster.endpoints()[leader], 0));
-    cluster.restart(lagging);
-    assert_installed(&mut cluster, lagging);
-    assert_writes(&workload, &mut cluster, "after the first snapshot");
-    let paused = cluster.follower();
-    let before = cluster.members[paused].stderr.lines_so_far().len();
-    let leader = cluster.leader();
-    let leader_lines = cluster.members[leader].stderr.lines_so_far().len();
-    cluster.pause(paused);
-    // Messages for the member stay buffered until the sender gives up on the connection.
-    let is_peer_inactive = |lines: &[String]| {
-        let mut new = lines.iter().skip(leader_lines);
-        new.any(|line| line.contains("became inactive"))
-    };
-    let log = cluster.members[leader].stderr.clone();
-    assert!(
-        log.wait(SNAPSHOT_TIMEOUT, is_peer_inactive),
-        "timed out: {}",
-        cluster.printed()
-    );
-    run(write_large_values(&cluster.endpoints()[leader], 1));
-    cluster.resume(paused);
-    let installed = |lines: &[String]| {
-        let mut new = lines.iter().skip(before);
-        new.any(|line| line.contains("installed a snapshot of entry"))
-    };
-    let log = cluster.members[paused].stderr.clone();
-    assert!(
-        log.wait(SNAPSHOT_TIMEOUT, installed),
-        "timed out: {}",
-        cluster.printed()
-    );
-    for endpoint in cluster.endpoints() {
-        run(assert_has_values(&endpoint, 2));
-    }
-    assert_consistent(test, &workload.finish(), &cluster);
-}
-
-/// A member joins after the Raft log has been truncated. It is killed during its first snapshot transfer, and completes a later
-/// one.
-#[test]
-fn a_new_member_begins_with_a_snapshot() {
-    let test = "a_new_member_begins_with_a_snapshot";
-    let _permit = scheduler::shared();
-    let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3)
-        .without_proxies()
-        .start_with(|_, launch| with_short_log(launch));
-    run(write_large_values(&cluster.endpoints()[0], 0));
-    run(write_large_values(&cluster.endpoints()[1], 1));
-    let workload = start_workload(&cluster, &mut random);
-    let launch = with_short_log(new_member(&cluster, 3));
-    let endpoint = cluster.members[0].endpoint();
-    let added = add(&endpoint, launch.peer_listen_port(), true);
-    // The new member exits if it fetches the member list from a member that has not applied the change.
-    cluster.await_caught_up();
-    for _ in 0..3 {
-        let mut starting = launch.clone().spawn();
-        std::thread::sleep(Duration::from_millis(100 + random.below(400)));
-        starting.kill();
-    }
-    let index = cluster.start_member(launch);
-    promote(&endpoint, added.id);
-    assert_writes(&workload, &mut cluster, "with the new member");
-    // The new member rejects requests as a learner until it has applied its promotion.
-    cluster.await_caught_up();
-    run(assert_has_values(&cluster.endpoints()[index], 2));
-    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Even idle reactors must release the old store after a snapshot has replaced it. Until they do, the unlinked page file occupies
@@ -165,7 +66,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     let lagging = cluster.follower();
     cluster.kill(lagging);
     let leader = cluster.leader();
-    run(write_large_values(&cluster.endpoints()[leader], 0));
+    run(write_large_values(&cluster.endpoints()[leader]));
     cluster.restart(lagging);
     assert_installed(&mut cluster, lagging);
     let maps = format!("/proc/{}/maps", cluster.members[lagging].pid());

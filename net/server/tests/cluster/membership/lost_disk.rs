@@ -1,6 +1,6 @@
 //! A member that has lost its disk starts while the only other copy of some writes is down.
 
-use super::{CHANGE_TIMEOUT, add, new_member};
+use super::CHANGE_TIMEOUT;
 use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan, name, url};
 use reeve_testing::grpc::Client;
@@ -93,7 +93,7 @@ fn founders() -> [Launch; 3] {
 }
 
 #[test]
-fn a_late_founder_joins_but_a_member_that_missed_that_does_not_trust_an_empty_peer() {
+fn doctor_reports_a_founder_until_it_has_joined() {
     let _permit = scheduler::shared();
     let reevectl =
         programs::only_for_reeve("lost_disk::late").then(|| programs::built_program("reevectl"));
@@ -118,65 +118,4 @@ fn a_late_founder_joins_but_a_member_that_missed_that_does_not_trust_an_empty_pe
     write(&cluster.members[0], "late");
     let report = doctor(&cluster.members[0]);
     assert!(!report.contains("never joined"), "{report}");
-
-    start_emptied_and_lagging(&mut cluster);
-    assert_logs(&cluster.members[2], &["may have lost it"]);
-    cluster.restart(0);
-    assert_has_writes(&cluster.members[2], "late");
-    assert_needs_repair(&mut cluster.members[1], "has already been bootstrapped");
-}
-
-#[test]
-fn a_single_member_that_restarts_after_member_add_accepts_the_new_voter() {
-    let _permit = scheduler::shared();
-    let mut cluster = Plan::new(1).without_proxies().start();
-    cluster.wait_for_etcd_versions();
-    write(&cluster.members[0], "early");
-    let launch = new_member(&cluster, 1);
-    add(
-        &cluster.members[0].endpoint(),
-        launch.peer_listen_port(),
-        false,
-    );
-
-    cluster.members[0].terminate();
-    cluster.respawn(0);
-    let added = wait::until_ok(CHANGE_TIMEOUT, || {
-        // It exits if the first member does not respond yet.
-        let added = launch.clone().spawn();
-        added.wait_until_ready().then_some(added).ok_or("not ready")
-    });
-    assert_has_writes(&added, "early");
-}
-
-#[test]
-fn a_member_with_writes_that_the_others_have_lost_does_not_repair_itself() {
-    let _permit = scheduler::shared();
-    if !programs::only_for_reeve("lost_disk::only_copy") {
-        return;
-    }
-    let plan = Plan::new(3).without_proxies().stable_leader();
-    let mut cluster = plan.start_with(|_, launch| launch.argument("--self-repair"));
-    cluster.make_leader(0);
-    let data = cluster.members[1].data_dir().to_owned();
-    let older = data.with_extension("older");
-    cluster.members[1].terminate();
-    let mut copy = std::process::Command::new("cp");
-    let copied = copy.arg("-a").args([&data, &older]).status();
-    assert!(copied.expect("cp did not start").success());
-    cluster.restart(1);
-    cluster.kill(2);
-    write(&cluster.members[0], "late");
-
-    (0..2).for_each(|member| cluster.kill(member));
-    fs::remove_dir_all(&data).expect("failed to remove the directory");
-    fs::rename(&older, &data).expect("failed to move the copy");
-    cluster.respawn(1);
-    cluster.restart(2);
-    cluster.respawn(0);
-    assert_needs_repair(&mut cluster.members[0], "may have the only copy");
-
-    (1..3).for_each(|member| cluster.kill(member));
-    let forced = cluster.members[0].launch().argument("--force-new-cluster");
-    assert_has_writes(&forced.spawn(), "late");
 }

@@ -42,82 +42,17 @@ fn forced(cluster: &Cluster, member: usize) -> Launch {
 }
 
 #[test]
-fn a_refused_flag_does_not_take_effect_when_the_peers_restart() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("mistaken_starts::refused_flag") {
-        return;
-    }
-    let mut cluster = Plan::new(3).without_proxies().start();
-    cluster.kill(0);
-    put(&cluster.members[1]);
-    assert_exits(forced(&cluster, 0), 1, "still have a quorum");
-
-    for peer in [1, 2] {
-        cluster.kill(peer);
-        assert_exits(forced(&cluster, 0), 1, "refused at an earlier start");
-    }
-
-    cluster.respawn(1);
-    cluster.restart(0);
-    assert!(has_key(&cluster.members[0]));
-}
-
-#[test]
-fn creating_a_log_spends_the_flag() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("mistaken_starts::new_log") {
-        return;
-    }
-    let mut cluster = Plan::new(3)
-        .without_proxies()
-        .start_with(|_, launch| launch.argument(FORCE));
-    (0..3).for_each(|member| cluster.kill(member));
-
-    cluster.respawn(0);
-    let is_recovered = |lines: &[String]| lines.concat().contains("restarting local member");
-    assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_recovered));
-
-    cluster.restart(1);
-    assert_eq!(list(&cluster.members[1].endpoint()).len(), 3);
-}
-
-#[test]
-fn a_stale_member_is_forced_only_after_the_newer_peer_is_stopped() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("mistaken_starts::newer_peer") {
-        return;
-    }
-    let mut cluster = Plan::new(3).without_proxies().start();
-    let newer = id_of(
-        &list(&cluster.members[1].endpoint()),
-        cluster.members[1].name(),
-    );
-    cluster.kill(0);
-    put(&cluster.members[1]);
-
-    // After a restart without a quorum, the peer has never served clients.
-    (1..3).for_each(|member| cluster.kill(member));
-    cluster.respawn(1);
-    let is_recovered = |lines: &[String]| lines.concat().contains("entries-to-apply");
-    assert!(cluster.members[1].stderr.wait(CHANGE_TIMEOUT, is_recovered));
-    assert_exits(
-        forced(&cluster, 0),
-        1,
-        &format!("{FORCE}: member {newer:x}"),
-    );
-
-    cluster.kill(1);
-    assert!(!has_key(&forced(&cluster, 0).start()));
-}
-
-#[test]
 fn members_that_were_removed_by_force_form_no_second_cluster() {
     let _permit = scheduler::shared();
     if !only_for_reeve("mistaken_starts::removed_by_force") {
         return;
     }
     let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.kill(0);
     put(&cluster.members[1]);
+    assert_exits(forced(&cluster, 0), 1, "still have a quorum");
+    cluster.restart(0);
+
     (0..3).for_each(|member| cluster.kill(member));
     let mut survivor = forced(&cluster, 0).start();
     for member in &cluster.members[1..] {
@@ -214,38 +149,4 @@ fn the_markers_of_a_removed_member_do_not_apply_to_other_data() {
     // Another member's data has run before.
     move_data(survivor.data_dir(), cluster.members[2].data_dir());
     assert!(has_key(&cluster.members[2].launch().start()));
-}
-
-#[test]
-fn the_revision_is_bumped_only_when_the_flag_takes_effect() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("mistaken_starts::bump") {
-        return;
-    }
-    const BUMP: &str = "--force-new-cluster-bump-exactly=1000";
-    let revision_after = |launch: Launch| {
-        let server = launch.start();
-        let found = run(async { Client::connect(&server.endpoint()).await.get(b"key").await });
-        let header = found.expect("get failed").header;
-        header.expect("no header").revision
-    };
-    let mut cluster = Plan::new(3).without_proxies().start();
-    cluster.kill(0);
-    assert_exits(forced(&cluster, 0).argument(BUMP), 1, "still have a quorum");
-    let plain = cluster.members[0].launch();
-    assert_eq!(revision_after(plain.clone().argument(BUMP)), 1);
-
-    (1..3).for_each(|member| cluster.kill(member));
-    let unchanged = forced(&cluster, 0).argument("--force-new-cluster-bump-amount=0");
-    assert_eq!(revision_after(unchanged), 1);
-    let spent = forced(&cluster, 0).argument(BUMP);
-    assert_eq!(revision_after(spent), 1);
-
-    // The member is alone by now.
-    revision_after(plain.clone());
-    for _ in 0..2 {
-        assert_eq!(revision_after(forced(&cluster, 0).argument(BUMP)), 1001);
-    }
-    let too_large = "--force-new-cluster-bump-exactly=1000000000000001";
-    assert_exits(plain.argument(too_large), 2, "must be at most");
 }

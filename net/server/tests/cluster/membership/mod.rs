@@ -1,14 +1,9 @@
-//! Membership changes, snapshot transfers and quorum loss, with real processes under client load.
+//! Membership changes, snapshot transfers and lost disks, where they need real processes or the tools. The simulator has the rest.
 
-mod addresses;
 mod joining;
 mod lagging;
-mod leaving;
 mod lost_disk;
-mod lost_quorum;
 mod mistaken_starts;
-mod slow_renewal;
-mod snapshot_count;
 mod upgrade;
 mod wiped_founder;
 

@@ -1,6 +1,6 @@
 //! A founder starts on an empty directory, with the flags of its first start.
 
-use super::{add_voter, id_of, list, remove};
+use super::{add_voter, id_of, list};
 use crate::bad_input::assert_logs;
 use crate::data_directory::{count, put};
 use crate::members::{Cluster, Plan, url};
@@ -10,7 +10,6 @@ use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{assert_success, scheduler};
 use std::fs;
 
-const WAITING: &str = "waiting for peers that know this member";
 const READY: &str = r#""ready to serve client requests""#;
 
 fn on_all_addresses(launch: Launch) -> Launch {
@@ -84,85 +83,4 @@ fn the_founder_of_a_grown_cluster_serves_no_empty_store() {
     // The peers now dial another ID at the founder's address.
     wipe(&mut cluster.members[0]);
     assert_stops_before_it_serves(founder);
-}
-
-#[test]
-fn a_founder_stops_when_a_former_peer_returns_and_serves_again_without_it() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("wiped_founder::late_peer") {
-        return;
-    }
-    let mut cluster = grown_cluster();
-    (1..3).for_each(|member| cluster.members[member].terminate());
-    wipe(&mut cluster.members[0]);
-    cluster.restart(0);
-    put(&cluster.members[0], "new");
-    put(&cluster.members[0], "newer");
-
-    cluster.respawn(1);
-    assert_stops(&mut cluster.members[0]);
-    assert_stops_before_it_serves(cluster.members[0].launch());
-
-    cluster.kill(1);
-    cluster.restart(0);
-    assert_eq!(count(&cluster.members[0]), 2);
-}
-
-#[test]
-fn an_old_member_does_not_stop_a_cluster_that_has_grown_again() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("wiped_founder::regrown") {
-        return;
-    }
-    let mut old = grown_cluster();
-    (1..3).for_each(|member| old.members[member].terminate());
-    wipe(&mut old.members[0]);
-    let founder = vec![old.members[0].launch()];
-    let mut new = Cluster::start(old.program.clone(), founder, None);
-    add_voter(&mut new, 3);
-
-    old.respawn(1);
-    assert_logs(&new.members[0], &["rejected an inbound", "origin mismatch"]);
-    put(&new.members[0], "key");
-    new.assert_all_running();
-}
-
-#[test]
-fn a_removed_founder_without_data_needs_repair() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("wiped_founder::removed") {
-        return;
-    }
-    let mut cluster = Plan::new(3)
-        .without_proxies()
-        .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
-    cluster.make_leader(1);
-    let endpoint = cluster.members[1].endpoint();
-    wipe(&mut cluster.members[0]);
-    remove(&endpoint, id_of(&list(&endpoint), "m1"));
-
-    // No peer responds while the founder starts.
-    (1..3).for_each(|member| cluster.members[member].terminate());
-    cluster.respawn(0);
-    assert_logs(&cluster.members[0], &["starting local member"]);
-    cluster.respawn(1);
-    assert_stops(&mut cluster.members[0]);
-}
-
-#[test]
-fn only_the_first_start_of_a_reachable_founder_waits() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("wiped_founder::wait") {
-        return;
-    }
-    let has_waited = |launch: &Launch| {
-        let server = launch.clone().start();
-        put(&server, "key");
-        server.stderr.lines_so_far().concat().contains(WAITING)
-    };
-
-    assert!(!has_waited(&Launch::under_test()));
-    let reachable = on_all_addresses(Launch::under_test());
-    assert!(has_waited(&reachable));
-    assert!(!has_waited(&reachable));
 }

@@ -42,8 +42,6 @@ struct Rules {
     rules: Vec<Rule>,
     /// One-way delay between any two members whose rule is [`Rule::Open`].
     latency: Duration,
-    /// How often the connections of each member have been reset.
-    resets: Vec<u64>,
 }
 
 impl Rules {
@@ -59,11 +57,6 @@ impl Rules {
             Rule::Open if !self.latency.is_zero() => Rule::Slow(self.latency),
             rule => rule,
         }
-    }
-
-    fn resets(&self, direction: Direction) -> u64 {
-        let ends = direction.from.into_iter().chain(direction.to);
-        ends.map(|member| self.resets[member]).sum()
     }
 
     fn is_cut(&self, direction: Direction) -> bool {
@@ -123,7 +116,6 @@ impl Network {
             members,
             rules: vec![Rule::Open; members * members],
             latency: Duration::ZERO,
-            resets: vec![0; members],
         });
         let processes = Arc::new(Mutex::new(vec![None; members]));
         let recorder = Recorder::default();
@@ -188,11 +180,6 @@ impl Network {
         self.rules.send_modify(|rules| rules.latency = latency);
     }
 
-    /// Closes all connections to and from a member. New ones are accepted.
-    pub fn reset(&self, member: usize) {
-        self.rules.send_modify(|rules| rules.resets[member] += 1);
-    }
-
     /// Resets all rules to [`Rule::Open`].
     pub fn heal(&self) {
         self.rules.send_modify(|rules| rules.rules.fill(Rule::Open));
@@ -228,7 +215,6 @@ impl MemberProxy {
             to: Some(self.member),
         };
         let mut rules = self.rules.clone();
-        let resets = rules.borrow().resets(direction);
         let forwarding = async {
             // Wait while either direction is held, because a TCP handshake could not complete then.
             for direction in [direction, direction.back()] {
@@ -245,7 +231,7 @@ impl MemberProxy {
         };
         tokio::select! {
             () = forwarding => {}
-            _ = rules.wait_for(|rules| rules.is_cut(direction) || rules.resets(direction) != resets) => {}
+            _ = rules.wait_for(|rules| rules.is_cut(direction)) => {}
         }
     }
 }

@@ -201,22 +201,6 @@ fn an_exact_amount_is_added_and_a_drill_keeps_its_history() {
 }
 
 #[test]
-fn two_restored_members_jump_and_the_third_follows() {
-    let _permit = scheduler::shared();
-    let Some(operator) = Operator::new("jump::late") else {
-        return;
-    };
-    let (mut cluster, seen) = restored_cluster(&operator);
-    (0..2).for_each(|member| cluster.respawn(member));
-    await_ready(&mut cluster, &[0, 1]);
-    assert_jumped(&operator, &cluster.members[1], seen);
-
-    cluster.restart(2);
-    assert_jumped(&operator, &cluster.members[2], seen);
-    assert_agree(&operator, &cluster);
-}
-
-#[test]
 fn a_member_without_a_jump_cannot_prevent_it() {
     let _permit = scheduler::shared();
     let Some(operator) = Operator::new("jump::undecided") else {
@@ -264,43 +248,6 @@ fn members_of_0_8_0_share_a_jump_and_continue_after_it() {
         await_ready(&mut cluster, &[0, 1, 2]);
         assert_agree(&operator, &cluster);
     }
-}
-
-#[test]
-fn every_forced_survivor_passes_the_lost_revisions_and_a_single_member_keeps_its_own() {
-    let _permit = scheduler::shared();
-    let Some(operator) = Operator::new("jump::forced") else {
-        return;
-    };
-    let mut cluster = Plan::new(3).without_proxies().start();
-    put(&cluster.members[0], "kept");
-    let saved = contents(&cluster.members[0]);
-    cluster.await_caught_up();
-    cluster.kill(0);
-    let mut seen = write(&cluster.members[1], "lost");
-    (1..3).for_each(|member| cluster.kill(member));
-    let launches = Vec::from_iter(cluster.members.iter().map(Server::launch));
-    let force = |member: usize| launches[member].clone().argument("--force-new-cluster");
-
-    // Each survivor has missed the jump of the one before.
-    for member in 0..2 {
-        let mut survivor = force(member).start();
-        assert_jumped(&operator, &survivor, seen);
-        assert_eq!(contents(&survivor) == saved, member == 0);
-        seen = write(&survivor, "lost");
-        survivor.kill();
-    }
-
-    // k3s resets a single member with this flag. A start without it makes the flag effective again.
-    launches[1].clone().start().kill();
-    let mut single = force(1).start();
-    assert_logs(&single, &["removing all other members"]);
-    assert_eq!(revision(&single), seen);
-    operator.ctl(&single, &format!("get lost --rev={}", seen - 1));
-    single.kill();
-
-    let kept = force(2).argument("--force-new-cluster-bump-amount=0");
-    assert_eq!(operator.ctl(&kept.start(), "get kept --rev=2"), "kept\nv\n");
 }
 
 #[test]

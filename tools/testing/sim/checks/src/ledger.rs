@@ -1,6 +1,5 @@
 //! The history of the store: the events of every revision, and the versions of every key. It is never compacted.
 
-use crate::Violation;
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::mvccpb::event::EventType;
@@ -21,14 +20,6 @@ pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
         [0] => start <= key,
         _ => start <= key && key < end,
     }
-}
-
-/// Converts an event of the store. The result has no `prev_kv`.
-///
-/// # Errors
-/// If the event's message is malformed.
-pub fn decode_event(event: &reeve_engine::mvcc::Event<'_>) -> Result<Event, Violation> {
-    Event::decode(event.message).map_err(|error| Violation::Watch(error.to_string()))
 }
 
 #[derive(Debug)]
@@ -120,37 +111,6 @@ impl Ledger {
             self.record(revision, event, now)?;
         }
         Ok(last)
-    }
-
-    /// Records the events that a member has published for a revision, or compares them with those that another member published.
-    ///
-    /// # Errors
-    /// If the members differ, or an earlier revision is missing.
-    pub fn record_or_compare(
-        &mut self,
-        revision: i64,
-        events: Vec<Event>,
-        now: u64,
-    ) -> Result<(), Violation> {
-        let Some(recorded) = self.get(revision) else {
-            let record = |event| self.record(revision, event, now);
-            return events
-                .into_iter()
-                .try_for_each(record)
-                .map_err(Violation::Linearizability);
-        };
-        let without_previous = |event: &Event| (event.r#type, event.kv.clone());
-        if events
-            .iter()
-            .map(without_previous)
-            .eq(recorded.events.iter().map(without_previous))
-        {
-            return Ok(());
-        }
-        let (got, known) = (describe(&events), describe(&recorded.events));
-        Err(Violation::Linearizability(format!(
-            "one member has {got} at revision {revision}, and another has {known}"
-        )))
     }
 
     fn record(&mut self, revision: i64, mut event: Event, now: u64) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! The checks that compare what simulated clients observe with etcd's guarantees. Both simulators use them.
+//! The checks that compare what simulated clients observe with etcd's guarantees.
 //!
 //! The [`Ledger`] records each revision when the first member applies it. Responses and watch events are verified against the
 //! ledger, which takes linear time and needs no search for a linearization (unlike in Wing and Gong, "Testing and Verifying
@@ -8,6 +8,7 @@
 //! Times are in the simulator's nanoseconds.
 
 mod causes;
+mod consensus;
 mod leases;
 mod ledger;
 mod model;
@@ -15,8 +16,9 @@ mod responses;
 mod watch;
 
 pub use causes::{Causes, explain_revisions};
+pub use consensus::Consensus;
 pub use leases::Leases;
-pub use ledger::{Ledger, decode_event};
+pub use ledger::Ledger;
 pub use model::with_nested;
 pub use responses::{StateAtRequest, check_response, is_read_only, is_serializable};
 pub use watch::WatchCursor;
@@ -33,4 +35,7 @@ pub enum Violation {
     /// A lease ended too early.
     #[error("{0}")]
     Lease(String),
+    /// Raft's safety is violated, or two replicas differ.
+    #[error("{0}")]
+    Consensus(String),
 }

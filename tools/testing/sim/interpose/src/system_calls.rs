@@ -1,4 +1,4 @@
-//! The simulated clock and random source.
+//! The simulated clock and random source, and an fsync that does not wait.
 
 use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 use reeve_random::SplitMix64;
@@ -51,4 +51,14 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
     }
     RANDOM.set(Some(random));
     length.cast_signed()
+}
+
+/// The real files of a thread in simulated time need not survive a crash of the host.
+#[unsafe(no_mangle)]
+extern "C" fn fsync(descriptor: c_int) -> c_int {
+    if TIME.get().is_some() {
+        return 0;
+    }
+    // SAFETY: the system call accesses no memory.
+    unsafe { libc::syscall(libc::SYS_fsync, descriptor) as c_int }
 }

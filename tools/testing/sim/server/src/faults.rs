@@ -4,9 +4,9 @@ use crate::clients::operator;
 use crate::options::Fault;
 use crate::platform::{Machine, WriteFault};
 use crate::random::{self, between, chance, pick};
-use crate::report;
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep};
 use crate::world::World;
+use crate::{report, timed_faults};
 use async_task::Task;
 use reeve_engine::command::COMMAND_FORMAT;
 use std::cell::Cell;
@@ -72,10 +72,19 @@ impl Injector {
                 self.inject_network_fault(fault, &machine).await
             }
             Fault::SlowDisk | Fault::FullDisk => self.slow_or_fill_disk(fault, &machine).await,
-            Fault::FailedWrite | Fault::LostWrite | Fault::MisdirectedWrite | Fault::DiskLoss => {
+            Fault::FailedWrite
+            | Fault::LostWrite
+            | Fault::MisdirectedWrite
+            | Fault::BitFlip
+            | Fault::DiskLoss => {
                 // These faults are counted when they take effect.
                 return self.break_disk(fault, &machine).await;
             }
+            Fault::Replacement => self.replace(&machine).await,
+            Fault::CrashInWrite => timed_faults::crash_in_write(&machine).await,
+            Fault::CrashAfterVote => timed_faults::crash_after_vote(world).await,
+            Fault::CrashInInstallation => timed_faults::crash_in_installation(&machine).await,
+            Fault::DeposedLeaders => timed_faults::depose_leaders(world).await,
             Fault::LeaderTransfer => operator::move_leader(world, &machine).await,
             Fault::Defragmentation => operator::defragment(world, &machine).await,
         };
@@ -184,13 +193,36 @@ impl Injector {
         if fault == Fault::FailedWrite {
             return;
         }
+        if fault == Fault::BitFlip {
+            machine.drive.flip_bits();
+            // A restart reads what a running member has in memory.
+            if chance(50) {
+                machine.kill();
+                machine.start();
+            }
+            sleep(between(0, 2 * SECOND)).await;
+        }
         if fault == Fault::DiskLoss || faults.is_corrupt.get() {
             report::count_many(fault.name(), u64::from(fault == Fault::DiskLoss));
             machine.is_retired.set(true);
             machine.lose_power();
-            operator::remove_member(&self.world, machine.bootstrap.member).await;
-            operator::add_member(&self.world).await;
+            operator::remove_member(&self.world, machine.id.get()).await;
+            operator::add_member(&self.world, COMMAND_FORMAT).await;
         }
         self.is_replacing.set(false);
+    }
+
+    /// Adds a member, and then removes one that is running.
+    async fn replace(&self, machine: &Rc<Machine>) -> bool {
+        if self.world.options.voters < 3 || self.is_replacing.replace(true) {
+            return false;
+        }
+        operator::add_member(&self.world, COMMAND_FORMAT).await;
+        machine.is_leaving.set(true);
+        operator::remove_member(&self.world, machine.id.get()).await;
+        sleep(between(0, 2 * SECOND)).await;
+        machine.retire();
+        self.is_replacing.set(false);
+        true
     }
 }

@@ -6,6 +6,8 @@
 //! which counts what each kind of request waits for.
 //! Everything is drawn from one seed, so a seed replays exactly.
 //!
+//! An ordinary test uses a [`Script`] instead of a random scenario.
+//!
 //! The crate is empty without its `simulation` feature.
 #![cfg(feature = "simulation")]
 
@@ -24,10 +26,16 @@ mod round_trips;
 mod run;
 mod scenario;
 mod scheduler;
+mod script;
+mod timed_faults;
 mod world;
 
+pub use clients::{Call, Failure};
 pub use liveness::permanent_fault_names;
 pub use options::{FAULT_NAMES, SMALL_QUOTA, SeedProperty};
+pub use platform::{Exit, Files, Hang, Moment};
 pub use report::{Check, Finding, Summary};
 pub use round_trips::{Caller, Cost, Setting};
-pub use run::{Run, planted_bugs, run_seeds, silence_servers};
+pub use run::{Run, planted_bugs, run_seeds};
+pub use scheduler::{MILLISECOND, SECOND, now, sleep, spawn, timeout};
+pub use script::{Cluster, Member, Script, Watch, until};

@@ -62,7 +62,22 @@ faults! {
     Defragmentation = "defragmentations",
     /// A member that reads only the previous command format restarts with the current one.
     Upgrade = "upgrades",
+    /// Bits flip in the page file or in an old segment of the WAL.
+    BitFlip = "bit flips",
+    /// A healthy member is replaced.
+    Replacement = "replacements",
+    /// A member crashes during one of its next writes.
+    CrashInWrite = "crashes in a write",
+    /// A member crashes just after it has granted a vote.
+    CrashAfterVote = "crashes after a vote",
+    /// A member crashes while it installs a snapshot.
+    CrashInInstallation = "crashes in an installation",
+    /// Several leaders in a row crash or are isolated just after their election.
+    DeposedLeaders = "leaders deposed",
 }
+
+/// The faults from this one on occur only [in some runs](Options::with_rare_faults).
+const FIRST_RARE_FAULT: usize = Fault::BitFlip as usize;
 
 impl Fault {
     pub(crate) fn name(self) -> &'static str {
@@ -100,6 +115,8 @@ pub(crate) struct Storage {
     pub(crate) has_auto_compaction: bool,
     /// Whether the members have the [`SMALL_QUOTA`] and compact by space, while clients keep overwriting keys.
     pub(crate) compacts_by_space: bool,
+    /// The limit on the Raft entries in each of a member's caches and queues.
+    pub(crate) entry_bytes: u64,
 }
 
 /// The clients of a run.
@@ -134,6 +151,12 @@ pub(crate) enum LeaseCheckpoints {
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) voters: usize,
+    /// Whether the cluster starts with one member, whose flags list only itself.
+    pub(crate) is_grown: bool,
+    /// Flags of all members.
+    pub(crate) flags: Vec<String>,
+    /// Whether a [script](crate::Script) injects the faults and expects the exits.
+    pub(crate) is_scripted: bool,
     pub(crate) hardware: Hardware,
     pub(crate) storage: Storage,
     pub(crate) workload: Workload,
@@ -150,6 +173,8 @@ pub(crate) struct Options {
     pub(crate) restores: bool,
     /// Whether the run may instead end with an [outage that empties a minority](crate::lost_disks).
     pub(crate) loses_disks: bool,
+    /// Whether the run may instead end with [one member that starts on an empty disk](crate::lost_disks::wipe_one).
+    pub(crate) wipes_member: bool,
     /// Whether the temporary faults are followed by a [liveness check](crate::liveness).
     pub(crate) checks_liveness: bool,
     /// Selects the first permanent fault of that check. It is the seed, so that consecutive seeds cover every kind.
@@ -173,6 +198,8 @@ pub enum SeedProperty {
     Crashes,
     /// The run ends with an outage, after which a minority starts on empty disks.
     EmptiedMembers,
+    /// The run ends with the first member of a grown cluster on an empty disk.
+    WipedFounder,
     /// The run ends with clusters that are forced from a copy of one disk of several.
     ForcedJumps,
     /// The run ends with restores of a snapshot file.
@@ -216,7 +243,7 @@ impl Options {
             0 => Vec::new(),
             1 => vec![Fault::LinkReset],
             _ => {
-                let mut faults: Vec<Fault> = FAULTS.to_vec();
+                let mut faults: Vec<Fault> = FAULTS[..FIRST_RARE_FAULT].to_vec();
                 faults.retain(|_| chance(30));
                 faults.push(pick(&[Fault::Kill, Fault::Partition, Fault::PowerLoss]));
                 faults
@@ -227,6 +254,9 @@ impl Options {
         let is_link_test = faults == [Fault::LinkReset];
         Options {
             voters: pick(&[1, 3, 3, 3, 3, 3, 3, 5][usize::from(is_link_test)..]),
+            is_grown: false,
+            flags: Vec::new(),
+            is_scripted: false,
             hardware: Hardware {
                 reactors: pick(&[1, 2, 2, 3, 4]),
                 memory_bytes: pick(&[32, 32, 64]) << 20,
@@ -247,6 +277,7 @@ impl Options {
                 large_store_keys: pick(&[10, u64::MAX]),
                 has_auto_compaction: chance(15),
                 compacts_by_space: false,
+                entry_bytes: 4 << 20,
             },
             workload,
             faults,
@@ -256,9 +287,50 @@ impl Options {
             forces_clusters: chance(15),
             restores: false,
             loses_disks: false,
+            wipes_member: false,
             checks_liveness: false,
             permanent_fault: 0,
             planted,
+        }
+    }
+
+    /// Adds corruption, membership changes and timed crashes, and varies the settings of Raft.
+    pub(crate) fn with_rare_faults(mut self) -> Self {
+        let rare = FAULTS[FIRST_RARE_FAULT..].iter();
+        self.faults.extend(rare.filter(|_| chance(50)));
+        self.storage.entry_bytes = pick(&[5000, self.storage.entry_bytes]);
+        let flags = ["--pre-vote=false", "--follower-commit=always"].into_iter();
+        (self.flags).extend(flags.filter(|_| chance(30)).map(str::to_owned));
+        self
+    }
+
+    /// Replaces the drawn options with those of a small cluster without faults. Its latencies are at most these.
+    pub(crate) fn plain(self, voters: usize, peer_latency: u64, disk_latency: u64) -> Self {
+        Options {
+            voters,
+            hardware: Hardware {
+                reactors: 2,
+                memory_bytes: 64 << 20,
+                preemption_permille: 0,
+                peer_latency,
+                socket_bytes: 1 << 20,
+                disk_latency,
+                has_jitter: true,
+            },
+            storage: Storage {
+                segment_bytes: 4 << 20,
+                cache_bytes: 4 << 20,
+                dirty_bytes: 2 << 20,
+                snapshot_count: 10_000,
+                catchup_entries: 100_000,
+                large_store_keys: u64::MAX,
+                has_auto_compaction: false,
+                compacts_by_space: false,
+                entry_bytes: 4 << 20,
+            },
+            faults: Vec::new(),
+            rank_seed: None,
+            ..self
         }
     }
 
@@ -286,6 +358,7 @@ impl Options {
             forces_clusters: false,
             restores: false,
             loses_disks: false,
+            wipes_member: false,
             // A renewal that resets a checkpoint needs working disks.
             lease_checkpoints: match self.lease_checkpoints {
                 LeaseCheckpoints::Scaled => LeaseCheckpoints::Default,
@@ -344,6 +417,7 @@ impl Options {
                     && self.voters > 1
                     && self.faults.len() > 1
             }
+            SeedProperty::WipedFounder => self.is_grown && self.ends_with_wipe(),
             SeedProperty::ForcedJumps => self.forces_clusters && self.voters > 1,
             SeedProperty::Restores => {
                 self.restores && !self.forces_clusters && self.faults.len() > 1
@@ -363,9 +437,13 @@ impl Options {
         }
     }
 
+    pub(crate) fn ends_with_wipe(&self) -> bool {
+        self.wipes_member && !self.forces_clusters && self.voters > 1 && self.faults.len() > 1
+    }
+
     /// Whether no faults are injected, so that every request must succeed.
     pub(crate) fn is_fault_free(&self) -> bool {
-        self.faults.is_empty() && !self.checks_liveness
+        self.faults.is_empty() && !self.checks_liveness && !self.is_scripted
     }
 }
 

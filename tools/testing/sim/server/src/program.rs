@@ -1,7 +1,7 @@
 //! The command line of `reeve-server-sim`.
 
 use crate::report::Summary;
-use crate::run::{Run, planted_bugs, run_seeds, silence_servers};
+use crate::run::{Run, planted_bugs, run_seeds};
 use clap::Parser;
 use std::io::Write;
 use std::num::NonZero;
@@ -33,7 +33,7 @@ struct Arguments {
     /// The number of reactors of each member [default: 1 to 4, depending on the seed].
     #[arg(long)]
     reactors: Option<NonZero<u8>>,
-    /// Write the servers' logs and the injected faults to stderr. The hour of a log line is the number of its machine.
+    /// Write the servers' logs and the injected faults to stderr.
     #[arg(long)]
     log: bool,
     /// Continue with the next seed after a failure.
@@ -50,12 +50,6 @@ pub fn main() -> ExitCode {
             print_line(&format!("failed to start a child process: {error}"));
             ExitCode::FAILURE
         });
-    }
-    if !arguments.log
-        && let Err(error) = silence_servers()
-    {
-        print_line(&format!("failed to start the logger: {error}"));
-        return ExitCode::FAILURE;
     }
     let template = Run {
         seed: 0,

@@ -17,6 +17,8 @@ pub enum Check {
     Recovery,
     /// A lease lasts at least as long as its renewals promise, and expires once they stop.
     Lease,
+    /// Raft's safety properties hold, and all members go through the same states.
+    Consensus,
     /// A lock has one holder at a time.
     Lock,
     /// No request succeeds without permission or with an invalid token.
@@ -131,7 +133,7 @@ pub(crate) fn set_logging(is_logging: bool) {
     IS_LOGGING.set(is_logging);
 }
 
-/// Writes a line about the simulator's own actions to stderr, between the servers' log lines.
+/// Writes a line to stderr, if the run is logged.
 pub(crate) fn log(line: fmt::Arguments<'_>) {
     #[allow(clippy::print_stderr, reason = "requested with --log")]
     if IS_LOGGING.get() {
@@ -158,6 +160,7 @@ pub(crate) fn unless_violated<T>(result: Result<T, Violation>) -> Option<T> {
         Err(Violation::Linearizability(text)) => record(Check::Linearizability, text),
         Err(Violation::Watch(text)) => record(Check::Watch, text),
         Err(Violation::Lease(text)) => record(Check::Lease, text),
+        Err(Violation::Consensus(text)) => record(Check::Consensus, text),
     }
     None
 }

@@ -6,7 +6,7 @@
 use crate::checks::User;
 use crate::clients::kv::use_every_member;
 use crate::clients::{Client, auth, operator, timed};
-use crate::options::{Hardware, Options, Storage};
+use crate::options::Options;
 use crate::platform::Machine;
 use crate::report::{Finding, fail};
 use crate::run::Run;
@@ -120,34 +120,14 @@ impl Setting {
     }
 
     fn adapt(self, options: Options, message_time: u64) -> Options {
-        Options {
-            voters: self.voters,
-            hardware: Hardware {
-                reactors: 2,
-                memory_bytes: 64 << 20,
-                preemption_permille: 0,
-                peer_latency: message_time,
-                socket_bytes: 1 << 20,
-                disk_latency: FSYNC_TIME,
-                has_jitter: false,
-            },
-            storage: Storage {
-                segment_bytes: 4 << 20,
-                cache_bytes: 4 << 20,
-                dirty_bytes: 2 << 20,
-                snapshot_count: 10_000,
-                catchup_entries: 100_000,
-                large_store_keys: u64::MAX,
-                has_auto_compaction: false,
-                compacts_by_space: false,
-            },
-            faults: Vec::new(),
-            ..options
-        }
+        let mut options = options.plain(self.voters, message_time, FSYNC_TIME);
+        options.hardware.has_jitter = false;
+        options
     }
 
     async fn start(self, world: &Rc<World>) -> Option<[Rc<Machine>; 3]> {
-        world.bootstrap_cluster(COMMAND_FORMAT);
+        let founders = world.add_founders(self.voters, COMMAND_FORMAT);
+        founders.iter().for_each(Machine::start);
         use_every_member(world).await;
         if self.caller != Caller::Anonymous {
             auth::create_users(world).await;

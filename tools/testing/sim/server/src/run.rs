@@ -3,12 +3,12 @@
 use crate::options::{LeaseCheckpoints, Options, SeedProperty};
 use crate::report::{self, Check, Finding, Summary, fail};
 use crate::world::World;
-use crate::{random, scenario, scheduler};
-use reeve_net::log;
+use crate::{platform, random, scenario, scheduler};
 use reeve_node::Planted;
 use std::cell::Cell;
 use std::ops::{ControlFlow, Range};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -28,7 +28,7 @@ pub struct Run {
     pub checks_liveness: bool,
     /// Replaces the seed's number of reactors per member.
     pub reactors: Option<std::num::NonZero<u8>>,
-    /// Whether to write the options and the injected faults to stderr. This does not change the run.
+    /// Whether to write the options, the injected faults and the servers' logs to stderr. This does not change the run.
     pub is_logged: bool,
 }
 
@@ -36,19 +36,6 @@ pub struct Run {
 #[must_use]
 pub fn planted_bugs() -> Vec<&'static str> {
     reeve_net::planted_bugs().chain(Planted::names()).collect()
-}
-
-/// Discards the log lines of all simulated servers in this process. Otherwise they go to stderr.
-///
-/// # Errors
-/// The logger's thread cannot be started.
-pub fn silence_servers() -> std::io::Result<()> {
-    log::init(log::Options {
-        level: log::Level::Fatal,
-        format: log::Format::Json,
-        outputs: Vec::new(),
-        rotation: None,
-    })
 }
 
 impl Run {
@@ -78,10 +65,11 @@ impl Run {
     ) -> Result<(Summary, T), Finding> {
         // The clock, the random numbers and the hash seeds are thread-local, so only a new thread starts from a known state.
         let (run, thread) = (self.clone(), std::thread::Builder::new());
-        let thread = thread
-            .stack_size(STACK_BYTES)
-            .spawn(move || run.run_here(adapt, scenario));
-        let outcome = thread.ok().and_then(|thread| thread.join().ok());
+        let outcome = tempfile::tempdir().ok().and_then(|directory| {
+            let root = directory.path().to_owned();
+            let body = move || run.run_here(root, adapt, scenario);
+            thread.stack_size(STACK_BYTES).spawn(body).ok()?.join().ok()
+        });
         outcome.unwrap_or_else(|| {
             Err(Finding {
                 check: Check::Crash,
@@ -108,12 +96,16 @@ impl Run {
         };
         options.restores = self.seed % 3 == 2;
         options.loses_disks = self.seed % 3 == 1;
+        options.wipes_member = self.seed.is_multiple_of(3);
+        options.is_grown = self.seed.is_multiple_of(6);
         options.rank_seed = (self.seed % 5 == 3).then_some(self.seed);
         if let Some(reactors) = self.reactors {
             options.hardware.reactors = reactors.get().into();
         }
         if self.checks_liveness {
             options.for_liveness(self.seed)
+        } else if self.seed.is_multiple_of(2) && options.faults.len() > 1 {
+            options.with_rare_faults()
         } else {
             options
         }
@@ -136,6 +128,7 @@ impl Run {
 
     fn run_here<T: Default + 'static>(
         &self,
+        root: PathBuf,
         adapt: impl FnOnce(Options) -> Options,
         scenario: impl AsyncFnOnce(Rc<World>) -> T + 'static,
     ) -> Result<(Summary, T), Finding> {
@@ -149,13 +142,14 @@ impl Run {
         );
         random::seed(self.seed);
         report::set_logging(self.is_logged);
+        platform::capture_logs();
         let name = self.planted.as_deref().unwrap_or_default();
         let planted = Planted::named(name).unwrap_or_default();
         planted.plant_in_engine();
         reeve_net::plant_bug(name);
         let options = adapt(self.draw_options(planted));
         report::log(format_args!("{options:?}"));
-        let world = World::new(options);
+        let world = World::new(options, root);
         let outcome = catch_unwind(AssertUnwindSafe(|| simulate(&world, scenario)));
         if let Err(panic) = &outcome {
             reeve_sim_interpose::set_owner(0);

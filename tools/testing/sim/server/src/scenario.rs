@@ -6,6 +6,7 @@ use crate::clients::{Client, auth, bulk, demanding, flood, kv, leases, operator,
 use crate::options::{Fault, SeedProperty};
 use crate::platform::Machine;
 use crate::random::{chance, pick};
+use crate::recovery::forced::Backup;
 use crate::report::{self, Check, fail};
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
 use crate::world::{Phase, World};
@@ -25,7 +26,7 @@ const RANK_TIMEOUT: u64 = 60 * SECOND;
 const POLL_INTERVAL: u64 = 200 * MILLISECOND;
 
 /// Runs a step, and fails `check` if it does not finish within `limit`.
-async fn require(check: Check, limit: u64, what: &str, step: impl Future<Output = ()>) {
+pub(crate) async fn require(check: Check, limit: u64, what: &str, step: impl Future<Output = ()>) {
     if timeout(limit, step).await.is_none() {
         let seconds = limit / SECOND;
         report::record(check, format!("waited {seconds} s for {what}"));
@@ -73,40 +74,38 @@ pub(crate) async fn run(world: Rc<World>) {
 
     stop_and_drain(&world, clients, watchers).await;
 
+    let ending = end_with_loss(&world, backup);
+    require(
+        available,
+        2 * RECOVERY_TIMEOUT,
+        "the loss of data to end",
+        ending,
+    )
+    .await;
+}
+
+/// Ends some runs with the loss of disks, or of the whole cluster.
+async fn end_with_loss(world: &Rc<World>, backup: Option<Task<Option<Backup>>>) {
+    let options = &world.options;
     if let Some(backup) = backup
         && let Some(backup) = backup.await
     {
-        let forced = recovery::forced::run(&world, backup);
-        require(
-            available,
-            2 * RECOVERY_TIMEOUT,
-            "the forced clusters",
-            forced,
-        )
-        .await;
+        recovery::forced::run(world, backup).await;
     } else if options.has(SeedProperty::Restores) {
-        let restored = recovery::restored::run(&world);
-        require(
-            available,
-            2 * RECOVERY_TIMEOUT,
-            "the restored clusters",
-            restored,
-        )
-        .await;
+        recovery::restored::run(world).await;
     } else if options.has(SeedProperty::EmptiedMembers) && !world.had_corruption() {
-        let outage = lost_disks::run(&world);
-        require(
-            available,
-            2 * RECOVERY_TIMEOUT,
-            "the members with data",
-            outage,
-        )
-        .await;
+        lost_disks::run(world).await;
+    } else if options.ends_with_wipe() {
+        lost_disks::wipe_one(world).await;
     }
 }
 
 /// Ends the workload, and waits until the watchers have all events and the members have released their memory.
-async fn stop_and_drain(world: &Rc<World>, clients: Vec<Task<()>>, watchers: Vec<Task<()>>) {
+pub(crate) async fn stop_and_drain(
+    world: &Rc<World>,
+    clients: Vec<Task<()>>,
+    watchers: Vec<Task<()>>,
+) {
     let available = Check::Availability;
     world.phase.set(Phase::Stopping);
     require(
@@ -116,13 +115,16 @@ async fn stop_and_drain(world: &Rc<World>, clients: Vec<Task<()>>, watchers: Vec
         scheduler::join(clients),
     )
     .await;
-    require(
-        available,
-        RECOVERY_TIMEOUT,
-        "a stable leader",
-        await_expiry(world),
-    )
-    .await;
+    // A script has leases of its own.
+    if !world.options.is_scripted {
+        require(
+            available,
+            RECOVERY_TIMEOUT,
+            "a stable leader",
+            await_expiry(world),
+        )
+        .await;
+    }
 
     world.phase.set(Phase::Draining);
     let watchers = scheduler::join(watchers);
@@ -140,7 +142,13 @@ async fn stop_and_drain(world: &Rc<World>, clients: Vec<Task<()>>, watchers: Vec
         read_every_member(world),
     )
     .await;
+    check_final_state(world).await;
+}
+
+/// The checks that need all clients to have left.
+pub(crate) async fn check_final_state(world: &Rc<World>) {
     world.history.borrow_mut().explain_revisions();
+    (world.machines().iter()).for_each(|machine| machine.compare_store());
     await_release_of_memory(world).await;
 }
 
@@ -157,11 +165,17 @@ async fn start(world: &Rc<World>) {
     let options = &world.options;
     let upgrades = options.faults.contains(&Fault::Upgrade);
     // An upgrade starts below the last format that a cluster enters by itself.
-    world.bootstrap_cluster(if upgrades {
+    let format = if upgrades {
         LEASE_CHECKPOINT_FORMAT - 1
     } else {
         COMMAND_FORMAT
-    });
+    };
+    let founders = if options.is_grown { 1 } else { options.voters };
+    (world.add_founders(founders, format).iter()).for_each(Machine::start);
+    for _ in founders..options.voters {
+        operator::add_member(world, format).await;
+    }
+
     if options.storage.has_auto_compaction || options.storage.compacts_by_space {
         world.history.borrow_mut().compaction_requested = i64::MAX;
     }
@@ -226,7 +240,7 @@ fn start_clients(world: &Rc<World>) -> Vec<Task<()>> {
     clients
 }
 
-fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
+pub(crate) fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
     let workload = &world.options.workload;
     let watch = |_| spawn(watches::run(Client::new(world, random_user(world))));
     let mut watchers: Vec<Task<()>> = (0..workload.watch_streams).map(watch).collect();

@@ -11,8 +11,10 @@ use std::future::{Future, poll_fn};
 use std::task::Poll;
 
 pub(crate) const MICROSECOND: u64 = 1000;
-pub(crate) const MILLISECOND: u64 = 1000 * MICROSECOND;
-pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
+/// In the unit of all virtual times, which is a nanosecond.
+pub const MILLISECOND: u64 = 1000 * MICROSECOND;
+/// In the unit of all virtual times.
+pub const SECOND: u64 = 1000 * MILLISECOND;
 
 /// Pending events. `order` holds the due time and the index into `actions` of each.
 #[derive(Default)]
@@ -28,7 +30,9 @@ thread_local! {
     static BACKGROUND: RefCell<Vec<Task<()>>> = const { RefCell::new(Vec::new()) };
 }
 
-pub(crate) fn now() -> u64 {
+/// The virtual time since the start of the run.
+#[must_use]
+pub fn now() -> u64 {
     NOW.get()
 }
 
@@ -46,7 +50,7 @@ pub(crate) fn at(time: u64, action: impl FnOnce() + 'static) {
 }
 
 /// Starts a task. Dropping the handle cancels it.
-pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     let schedule = |task| READY.with_borrow_mut(|ready| ready.push_back(task));
     let (task, handle) = async_task::spawn_local(future, schedule);
     task.schedule();
@@ -66,7 +70,8 @@ pub(crate) async fn join(tasks: Vec<Task<()>>) {
     }
 }
 
-pub(crate) async fn sleep(duration: u64) {
+/// Lets virtual time pass.
+pub async fn sleep(duration: u64) {
     let (due, mut is_scheduled) = (now() + duration, false);
     poll_fn(|context| {
         if now() >= due {
@@ -82,7 +87,7 @@ pub(crate) async fn sleep(duration: u64) {
 }
 
 /// The output of `work`, or `None` if it takes longer than `duration`.
-pub(crate) async fn timeout<T>(duration: u64, work: impl Future<Output = T>) -> Option<T> {
+pub async fn timeout<T>(duration: u64, work: impl Future<Output = T>) -> Option<T> {
     let expired = async {
         sleep(duration).await;
         None

@@ -5,13 +5,9 @@ use crate::options::Options;
 use crate::platform::{Environment, Machine, Network, peer_url};
 use crate::random;
 use reeve_api::etcdserverpb::ResponseHeader;
-use reeve_net::bootstrap::Bootstrap;
-use reeve_node::MemberRecord;
-use reeve_simulated_disk::SimulatedDevice;
 use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
 use std::rc::Rc;
-
-const CLUSTER_ID: u64 = 1;
 
 /// The phases of a run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,10 +36,12 @@ pub(crate) struct World {
     /// All machines, including retired ones, in the order of their numbers.
     machines: RefCell<Vec<Rc<Machine>>>,
     next_id: Cell<i64>,
+    root: PathBuf,
 }
 
 impl World {
-    pub(crate) fn new(options: Options) -> Rc<Self> {
+    /// `root` is an empty directory for the data directories.
+    pub(crate) fn new(options: Options, root: PathBuf) -> Rc<Self> {
         Rc::new(World {
             network: Network::new(&options.hardware),
             options: Rc::new(options),
@@ -54,24 +52,19 @@ impl World {
             had_full_disk: Cell::default(),
             machines: RefCell::default(),
             next_id: Cell::new(1),
+            root,
         })
     }
 
-    /// Creates and starts the initial members.
-    pub(crate) fn bootstrap_cluster(&self, format: u64) {
-        let record = |number| MemberRecord {
-            format,
-            ..initial_member(number)
-        };
-        let founders: Vec<MemberRecord> = (1..=self.options.voters).map(record).collect();
+    /// Adds the machines of a new cluster without starting them.
+    pub(crate) fn add_founders(&self, count: usize, format: u64) -> Vec<Rc<Machine>> {
+        let founders = Vec::from_iter((0..count).map(|_| self.add_machine(format)));
+        let listed = initial_cluster(founders.iter().map(|founder| founder.number));
         for founder in &founders {
-            let bootstrap = Bootstrap {
-                founders: founders.clone(),
-                ..joining(founder.id, founders.clone())
-            };
-            self.add_machine(bootstrap, SimulatedDevice::new(), format)
-                .start();
+            founder.flags.replace(vec![listed.clone()]);
+            founder.check_with(&founders[0]);
         }
+        founders
     }
 
     /// The number that the next machine will have.
@@ -80,18 +73,14 @@ impl World {
     }
 
     /// Adds a machine without starting it.
-    pub(crate) fn add_machine(
-        &self,
-        bootstrap: Bootstrap,
-        disk: SimulatedDevice,
-        format: u64,
-    ) -> Rc<Machine> {
+    pub(crate) fn add_machine(&self, format: u64) -> Rc<Machine> {
         let environment = Environment {
             options: Rc::clone(&self.options),
             network: Rc::clone(&self.network),
             ledger: Rc::clone(&self.history.borrow().ledger),
+            root: self.root.clone(),
         };
-        let machine = Machine::new(&environment, self.next_machine(), bootstrap, disk, format);
+        let machine = Machine::new(&environment, self.next_machine(), format);
         self.machines.borrow_mut().push(Rc::clone(&machine));
         machine
     }
@@ -101,6 +90,10 @@ impl World {
         let machines = self.machines.borrow();
         let current = machines.iter().filter(|machine| !machine.is_retired.get());
         current.cloned().collect()
+    }
+
+    pub(crate) fn machine(&self, number: usize) -> Rc<Machine> {
+        Rc::clone(&self.machines.borrow()[number - 1])
     }
 
     pub(crate) fn random_machine(&self) -> Rc<Machine> {
@@ -144,23 +137,8 @@ impl World {
     }
 }
 
-/// The record of the machine with this number in a cluster that is bootstrapped or restored.
-pub(crate) fn initial_member(number: usize) -> MemberRecord {
-    MemberRecord {
-        name: format!("m{number}"),
-        peer_urls: vec![peer_url(number)],
-        ..MemberRecord::bare(number as u64)
-    }
-}
-
-/// The bootstrap record of a member that joins `peers`.
-pub(crate) fn joining(member: u64, peers: Vec<MemberRecord>) -> Bootstrap {
-    Bootstrap {
-        cluster: CLUSTER_ID,
-        member,
-        founders: Vec::new(),
-        peers,
-        rebuilt: None,
-        begun: true,
-    }
+/// The flag that lists the machines with these numbers.
+pub(crate) fn initial_cluster(numbers: impl Iterator<Item = usize>) -> String {
+    let pairs = numbers.map(|number| format!("m{number}={}", peer_url(number)));
+    format!("--initial-cluster={}", Vec::from_iter(pairs).join(","))
 }

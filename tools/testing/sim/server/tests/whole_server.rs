@@ -12,11 +12,10 @@ mod round_trips;
 use reeve_server_sim::SeedProperty::{
     Auth, Compactions, Crashes, EmptiedMembers, ForcedJumps, LargeValues, Latency, Leases, Locks,
     LongReplays, ManyKeys, ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, Restores,
-    SlowReaders, Snapshots, Watches,
+    SlowReaders, Snapshots, Watches, WipedFounder,
 };
 use reeve_server_sim::{
     Check, FAULT_NAMES, Run, SeedProperty, Summary, permanent_fault_names, run_seeds,
-    silence_servers,
 };
 use reeve_tier::{is_release, size};
 use std::ops::{ControlFlow, Range};
@@ -56,17 +55,18 @@ const EXPECTED_EVENTS: &[&str] = &[
     "restores",
     "slow reads",
     "snapshots checked",
+    "stores compared",
     "stores replaced",
     "unread streams",
     "watch events checked",
     "watchers compacted",
     "watchers from before a recovery",
+    "wiped members",
     "writes in doubt that were applied",
 ];
 
 /// The first seeds, up to [`SEEDS_PER_BUG`], that have all `properties`.
 fn runs_with(properties: &[SeedProperty]) -> impl Iterator<Item = Run> {
-    silence_servers().unwrap();
     let runs = (1..=SEEDS_PER_BUG).map(|seed| Run {
         seed,
         ..Run::default()
@@ -85,7 +85,6 @@ fn run_all(seeds: Range<u64>) -> Summary {
 }
 
 fn run_all_like(template: &Run, seeds: Range<u64>) -> Summary {
-    silence_servers().unwrap();
     let (mut total, mut findings) = (Summary::default(), Vec::new());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     run_seeds(template, seeds.clone(), cores, |run, outcome| {
@@ -144,7 +143,6 @@ fn the_liveness_mode_finds_a_leader_that_stays_despite_its_fault() {
     if !is_release() {
         return reeve_tier::skip("unwell-leader-stays: needs REEVE_TIER=release");
     }
-    silence_servers().unwrap();
     let faults = Vec::from_iter(permanent_fault_names());
     for (fault, likely_seed) in [
         ("hung data volumes", 2),
@@ -314,6 +312,7 @@ planted! {
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
-    emptied_peer_accepted: Linearizability, [EmptiedMembers];
+    emptied_peer_accepted: Linearizability | Consensus, [EmptiedMembers];
+    former_peers_ignored: Linearizability | Consensus, [WipedFounder];
     jump_by_fixed_amount: Recovery, [ForcedJumps];
 }

@@ -3,6 +3,7 @@
 use super::markers::Flag;
 use crate::config::Url;
 use crate::replica::peer::http::{CLUSTER_ID, LAST_ENTRY, PeerClient};
+use crate::runtime::parallel;
 use reeve_node::MemberRecord;
 use reeve_raft::LogPoint;
 
@@ -52,19 +53,14 @@ impl Surveyor {
             None => Role::Unlisted,
         };
 
-        let others = members.iter().filter(|member| member.id != self.member);
-        let mut peers: Vec<_> = others
-            .clone()
-            .map(|peer| (describe(peer), Answer::Silent))
-            .collect();
+        let others = Vec::from_iter(members.iter().filter(|member| member.id != self.member));
         // A spent flag is ignored in a larger cluster, whose unreachable members must not delay every start.
-        if flag == Flag::Unspent || peers.len() == 1 {
-            std::thread::scope(|scope| {
-                for (peer, (_, answer)) in others.zip(&mut peers) {
-                    scope.spawn(move || *answer = self.ask(peer, flag));
-                }
-            });
-        }
+        let answers = if flag == Flag::Unspent || others.len() == 1 {
+            parallel::map(&others, |peer| self.ask(peer, flag))
+        } else {
+            vec![Answer::Silent; others.len()]
+        };
+        let peers = others.into_iter().map(describe).zip(answers).collect();
 
         Survey {
             role,

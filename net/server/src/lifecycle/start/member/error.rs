@@ -7,7 +7,7 @@ use std::io;
 
 /// Why the setup of a reactor has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SetupError {
+pub(in crate::lifecycle::start) enum SetupError {
     #[error(transparent)]
     Node(#[from] FatalError),
     /// A read of the store has failed.

@@ -7,6 +7,7 @@ use super::Member;
 use crate::replica::peer::REDIAL_PERIOD;
 use crate::replica::storage::FatalError;
 use crate::runtime::log::DisplayValue;
+use crate::runtime::planted::{Bug, is_planted};
 use crate::runtime::reactor;
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
@@ -15,7 +16,7 @@ use reeve_datadir::names::UNCONFIRMED;
 impl Member {
     /// Whether this start founds a cluster alone, at an address that the members of an earlier one may still dial.
     pub(super) fn may_have_former_peers(&self) -> bool {
-        let is_new = !self.bootstrap.begun;
+        let is_new = !self.bootstrap.begun && !is_planted(Bug::FormerPeersIgnored);
         is_new && self.bootstrap.founders.len() == 1 && self.config.has_remote_peer_url()
     }
 

@@ -6,11 +6,12 @@ use crate::lifecycle::bootstrap::{command_format, is_copy, is_first_start_here, 
 use crate::metrics::TimedDisk;
 use crate::replica::pager::Pager;
 use crate::replica::storage::{
-    CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, StorageError,
+    CLUSTER_LOG_CACHE_BYTES, ClusterHistory, FatalError, LOG_CACHE_BYTES, Storage, StorageError,
     allow_downgrade, dirty_page_bytes, fit_checkpoints, memory_limit, open_storage, padding_bytes,
     recovered_bytes,
 };
 use crate::runtime::log::DisplayValue;
+use crate::runtime::simulation;
 use reeve_engine::origin::LogOrigin;
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
@@ -93,17 +94,12 @@ fn log_start(identity: Identity, log: &reeve_engine::wal::Recovered) {
 impl Member {
     /// Opens the WAL and the page file, and starts the node. Blocks, which is fine because nothing is served yet.
     pub(super) fn start_node(&self) -> Result<Recovered, FatalError> {
-        #[cfg(feature = "simulation")]
-        if let Some(host) = crate::runtime::simulation::host() {
-            return self.start_simulated_node(&*host);
-        }
-
         let identity = Identity {
             cluster_id: self.identity.cluster,
             member_id: self.identity.member,
         };
-        let mut storage =
-            open_storage(&self.config, &self.files, identity, self.log_cache_bytes())?;
+        let mut options = self.node_options();
+        let mut storage = self.open_storage(identity, &mut options)?;
 
         self.record_wal(storage.log.created)?;
         storage.log.notices.iter().for_each(log_notice);
@@ -120,28 +116,30 @@ impl Member {
         let stored = self.hash_stored(&storage.store)?;
         let pager = Pager::start(store.space(), PAGE_LOADER_THREADS).map_err(FatalError::other)?;
 
-        let options = NodeOptions {
-            force_new_cluster: forces_new_cluster,
-            ..self.node_options()
-        };
+        options.force_new_cluster = forces_new_cluster;
         log_start(identity, &storage.log);
         let started = Node::start(
             options,
             storage.disk,
             storage.log,
             storage.store,
-            Box::new(storage.page_files),
+            storage.page_files,
         );
         let mut started = started.map_err(|error| self.node_failure(error))?;
 
         self.allow_downgrade(&started)?;
         let is_copy = self.detect_copy(&mut started.node);
         warn_if_unverified(started.node.origin());
-        (self.published.journal).open_file(self.directory(), &mut started.node);
         let response_limit = crate::runtime::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
 
-        prefetch_for_replay(&mut started);
+        if let Some(host) = simulation::host() {
+            // A simulated process has no threads.
+            host.store_opened(started.node.reader());
+        } else {
+            (self.published.journal).open_file(self.directory(), &mut started.node);
+            prefetch_for_replay(&mut started);
+        }
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)?;
         }
@@ -161,6 +159,27 @@ impl Member {
             pager,
             kind,
         })
+    }
+
+    /// The simulator opens the files of its own disk, and scales `options` down.
+    fn open_storage(
+        &self,
+        identity: Identity,
+        options: &mut NodeOptions,
+    ) -> Result<Storage, FatalError> {
+        #[cfg(feature = "simulation")]
+        if let Some(host) = simulation::host() {
+            let opened = host.open_storage(identity, options)?;
+            return Ok(Storage {
+                disk: TimedDisk::new(simulation::AnyDisk::Simulated(opened.disk)),
+                log: opened.log,
+                store: opened.store,
+                page_files: opened.page_files,
+            });
+        }
+        let cache_bytes = options.log_cache_bytes;
+        let opened = open_storage(&self.config, &self.files, identity, cache_bytes);
+        Ok(opened?)
     }
 
     fn node_failure(&self, error: NodeError) -> FatalError {

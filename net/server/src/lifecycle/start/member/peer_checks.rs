@@ -10,6 +10,7 @@ use crate::metrics::TimedDisk;
 use crate::replica::journal::system_time_ms;
 use crate::replica::peer::http::PeerClient;
 use crate::replica::storage::Storage;
+use crate::runtime::planted::{Bug, is_planted};
 use reeve_engine::btree::{OpenedStore, Store};
 use reeve_engine::jump::{Jump, floor_at};
 use reeve_engine::mvcc::KvHash;
@@ -78,7 +79,7 @@ impl Member {
 
     /// If the revision of the forced cluster is to jump, records the forcing and the jump in the WAL, and returns true. The start of
     /// the node applies them. Like other voters, the original of a copy may have issued later revisions.
-    pub(super) fn record_jump(
+    fn record_jump(
         &self,
         is_copy: bool,
         wal: &mut Wal,
@@ -93,6 +94,8 @@ impl Member {
             None | Some(0) => return Ok(false),
             Some(_) => exact_bump.map_or(Jump::ToFloor(floor_at(system_time_ms())), Jump::By),
         };
+        let is_fixed = is_planted(Bug::JumpByFixedAmount);
+        let jump = if is_fixed { Jump::By(1 << 30) } else { jump };
         crate::info!("raising the revision, and marking all earlier ones as compacted");
         force_with_jump(jump, wal, store, disk)?;
         Ok(true)

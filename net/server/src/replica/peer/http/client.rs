@@ -2,6 +2,7 @@
 
 use crate::config::Url;
 use crate::replica::peer::proof;
+use crate::runtime::simulation;
 use crate::runtime::tls::Credentials;
 use bytes::Bytes;
 use reeve_client::{BlockingHttp, HttpError, HttpSocket};
@@ -67,6 +68,17 @@ impl PeerResponse {
     }
 }
 
+impl From<http::Response<Bytes>> for PeerResponse {
+    fn from(response: http::Response<Bytes>) -> Self {
+        let (head, body) = response.into_parts();
+        PeerResponse {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body: body.into(),
+        }
+    }
+}
+
 /// Sends HTTP requests to peers.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerClient {
@@ -118,6 +130,10 @@ impl PeerClient {
         }
         let request = request.body(Bytes::copy_from_slice(body.as_bytes()));
         let request = request.map_err(|error| unusable(error.to_string()))?;
+        if let Some((host, address)) = simulation::host().zip(url.socket_address()) {
+            let response = host.request(address, request, self.timeout);
+            return response.map(PeerResponse::from).map_err(unreachable);
+        }
         let socket = if url.is_unix() {
             UnixStream::connect(&url.path).map(HttpSocket::Unix)
         } else {
@@ -143,12 +159,7 @@ impl PeerClient {
             HttpError::Closed => PeerClientError::Closed { url },
             HttpError::NotHttp => PeerClientError::NotHttp { url },
         })?;
-        let (head, body) = response.into_parts();
-        Ok(PeerResponse {
-            status: head.status.as_u16(),
-            headers: head.headers,
-            body: body.into(),
-        })
+        Ok(response.into())
     }
 
     /// Sends bytes that are not HTTP, and returns what the peer sends until it closes the connection.
@@ -196,8 +207,7 @@ fn host(url: &Url) -> String {
 
 fn connect(url: &Url, source: Option<IpAddr>, deadline: Instant) -> io::Result<TcpStream> {
     // A simulated process must never open a real connection.
-    #[cfg(feature = "simulation")]
-    if crate::runtime::simulation::host().is_some() {
+    if simulation::host().is_some() {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let port = url.port.ok_or(io::ErrorKind::InvalidInput)?;

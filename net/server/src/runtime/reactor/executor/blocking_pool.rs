@@ -60,7 +60,6 @@ impl BlockingPool {
     }
 
     fn submit(&self, work: Work) {
-        #[cfg(feature = "simulation")]
         if crate::runtime::simulation::host().is_some() {
             return work();
         }

@@ -298,7 +298,6 @@ impl<T> Watched<T> {
         let mut seen = None;
         poll_fn(move |context| {
             // Simulated sockets have their own readiness, so a simulated process waits here only for its disk.
-            #[cfg(feature = "simulation")]
             if let Some(host) = crate::runtime::simulation::host() {
                 return host.poll_disk(context).map(Ok);
             }

@@ -293,7 +293,6 @@ pub(crate) async fn yield_now() {
 
 /// Yields if the current time slice is over. Long-running work should call this regularly.
 pub(crate) async fn yield_if_needed() {
-    #[cfg(feature = "simulation")]
     crate::runtime::simulation::yield_point();
     if current().slice_start.get().elapsed() >= TIME_SLICE {
         yield_now().await;
@@ -303,7 +302,6 @@ pub(crate) async fn yield_if_needed() {
 /// Like [`yield_if_needed`], for long work that any number of clients can start. All such tasks share one time slice between two
 /// polls of the sockets, so the latency of short requests does not grow with the number of long ones.
 pub(crate) async fn yield_to_requests() {
-    #[cfg(feature = "simulation")]
     crate::runtime::simulation::yield_point();
     if current().slice_start.get().elapsed() >= TIME_SLICE {
         current().yields_to_requests.set(true);

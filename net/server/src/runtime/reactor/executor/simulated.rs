@@ -87,13 +87,21 @@ impl SimulatedExecutor {
     }
 
     fn enter(&self, work: impl FnOnce()) {
+        /// Also leaves the executor if the host unwinds out of `work`.
+        struct Leave;
+        impl Drop for Leave {
+            fn drop(&mut self) {
+                TASKS.set(None);
+                CURRENT.set(None);
+                EXECUTOR_ID.set(0);
+            }
+        }
+
         EXECUTOR_ID.set(self.local.remote.number());
         CURRENT.set(Some(Rc::clone(&self.local)));
         TASKS.set(Some(Rc::clone(&self.tasks)));
+        let _leave = Leave;
         work();
-        TASKS.set(None);
-        CURRENT.set(None);
-        EXECUTOR_ID.set(0);
     }
 
     /// Runs one iteration of the event loop.

@@ -9,8 +9,8 @@ use reeve_sim_checks::{Leases, Ledger, StateAtRequest, is_read_only, is_serializ
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The first byte of the keys that the Lock service creates. The Lock check covers them instead of the model.
-const LOCK_ZONE: u8 = b'd';
+/// The prefix of the keys that the Lock service creates. The Lock check covers them instead of the model.
+const LOCKS: &[u8] = b"d/";
 
 /// The circumstances in which a request was sent.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +139,7 @@ impl History {
         let in_doubt = permitted
             .map(|(invocation, request)| (invocation.state, request))
             .collect();
-        let is_lock = |event: &Event| event.kv.iter().all(|pair| pair.key[0] == LOCK_ZONE);
+        let is_lock = |event: &Event| event.kv.iter().all(|pair| pair.key.starts_with(LOCKS));
         let ledger = self.ledger.borrow();
         let causes = reeve_sim_checks::explain_revisions(&ledger, in_doubt, &self.leases, is_lock);
         if let Some(causes) = report::unless_violated(causes) {

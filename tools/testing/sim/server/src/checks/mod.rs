@@ -1,6 +1,6 @@
 //! The checks that compare what clients observe with the guarantees.
 //!
-//! `reeve-sim-checks` has those that the node simulator uses too. This module adds permissions and snapshots.
+//! `reeve-sim-checks` has those that are worth optimizing. This module adds permissions and snapshots.
 
 mod history;
 mod permissions;

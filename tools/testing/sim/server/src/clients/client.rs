@@ -34,7 +34,7 @@ pub(crate) struct Client {
     read_pacing: ReadPacing,
     timeout: u64,
     connection: RefCell<Option<(Rc<Machine>, Rc<Connection>)>>,
-    pub(super) token: RefCell<Option<String>>,
+    pub(crate) token: RefCell<Option<String>>,
 }
 
 impl Client {
@@ -72,7 +72,7 @@ impl Client {
         }
     }
 
-    pub(super) fn with_timeout(self, timeout: u64) -> Self {
+    pub(crate) fn with_timeout(self, timeout: u64) -> Self {
         Client { timeout, ..self }
     }
 
@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Makes the next call use a new connection, probably to another member.
-    pub(super) fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         self.connection.take();
     }
 
@@ -95,6 +95,10 @@ impl Client {
         }
         let machine = self.pinned_machine.clone();
         let machine = machine.unwrap_or_else(|| self.world.random_machine());
+        // A real process that asks its peers may have bound its ports already.
+        while machine.is_asking_peers() {
+            sleep(RECONNECT_DELAY).await;
+        }
         let network = &self.world.network;
         let Some(Ok(socket)) = network.try_connect(CLIENTS, machine.number, CLIENT_PORT) else {
             sleep(RECONNECT_DELAY).await;
@@ -107,7 +111,7 @@ impl Client {
     }
 
     /// Gets a token, unless the client has one or auth is disabled.
-    pub(super) async fn log_in(&self) -> Result<(), Failure> {
+    pub(crate) async fn log_in(&self) -> Result<(), Failure> {
         if !self.world.needs_login.get() || self.token.borrow().is_some() {
             return Ok(());
         }
@@ -128,7 +132,7 @@ impl Client {
     }
 
     /// Starts a streaming call.
-    pub(super) async fn open(&self, path: &str) -> Result<Call, Failure> {
+    pub(crate) async fn open(&self, path: &str) -> Result<Call, Failure> {
         self.open_with(path, None).await
     }
 
@@ -142,7 +146,7 @@ impl Client {
     }
 
     /// Makes a unary call.
-    pub(super) async fn call<R: Message + Default>(
+    pub(crate) async fn call<R: Message + Default>(
         &self,
         path: &str,
         request: &impl Message,
@@ -168,7 +172,7 @@ impl Client {
     }
 
     /// Applies the client's timeout. It is slightly longer than the gRPC deadline, so that the server times out first.
-    pub(super) async fn within_timeout<T>(
+    pub(crate) async fn within_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {

@@ -52,9 +52,10 @@ pub(super) const REFUSED_IN_LARGE_MESSAGE: &str =
 
 /// The error of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     code: u32,
-    pub(crate) message: String,
+    /// The status message.
+    pub message: String,
 }
 
 impl Failure {
@@ -65,8 +66,24 @@ impl Failure {
         }
     }
 
-    pub(crate) fn is(&self, code: Code) -> bool {
+    /// Whether it has this status code.
+    #[must_use]
+    pub fn is(&self, code: Code) -> bool {
         self.code == code as u32
+    }
+
+    /// Whether the request has certainly had no effect.
+    pub(super) fn is_rejection(&self) -> bool {
+        use Code::{InvalidArgument, NotFound, OutOfRange, PermissionDenied, Unauthenticated};
+        [
+            InvalidArgument,
+            NotFound,
+            OutOfRange,
+            PermissionDenied,
+            Unauthenticated,
+        ]
+        .into_iter()
+        .any(|code| self.is(code))
     }
 
     fn connection_lost() -> Self {
@@ -384,14 +401,14 @@ impl Drop for Connection {
 }
 
 /// A gRPC call. Dropping it before it has ended resets the stream.
-pub(crate) struct Call {
+pub struct Call {
     connection: Rc<Connection>,
     id: u32,
 }
 
 impl Call {
     /// Queues a request message. `is_last` ends the request stream.
-    pub(crate) fn send(&self, message: &impl prost::Message, is_last: bool) {
+    pub fn send(&self, message: &impl prost::Message, is_last: bool) {
         let state = &mut *self.connection.state.borrow_mut();
         let Some(stream) = state.streams.get_mut(&self.id) else {
             return;
@@ -417,7 +434,10 @@ impl Call {
     }
 
     /// The next response message, or `None` if the call has ended successfully.
-    pub(crate) async fn next<M: prost::Message + Default>(&self) -> Result<Option<M>, Failure> {
+    ///
+    /// # Errors
+    /// The call has failed.
+    pub async fn next<M: prost::Message + Default>(&self) -> Result<Option<M>, Failure> {
         loop {
             if let Some(next) = poll_fn(|context| self.poll_next(context)).await {
                 let malformed = |_| Failure::new(Code::Internal, "malformed response");

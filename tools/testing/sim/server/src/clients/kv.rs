@@ -67,6 +67,21 @@ impl Client {
         None
     }
 
+    /// Sends a KV request, checks its response, and leaves its error to the caller.
+    pub(crate) async fn try_execute(&self, request: TxnRequest) -> Result<TxnResponse, Failure> {
+        self.log_in().await?;
+        let invocation = self.world.history.borrow().invoke(self.user);
+        let outcome = self.send(&request).await;
+
+        let history = &mut *self.world.history.borrow_mut();
+        match &outcome {
+            Ok(response) => history.check_response(invocation, &request, response.clone()),
+            Err(failure) if failure.is_rejection() => {}
+            Err(_) => history.record_in_doubt(invocation, request),
+        }
+        outcome
+    }
+
     /// Repeats a request until it succeeds, and returns its revision. The caller limits the time.
     pub(crate) async fn retry_until_success(&self, request: impl Fn() -> TxnRequest) -> i64 {
         loop {

@@ -10,9 +10,11 @@ pub(crate) mod kv;
 pub(crate) mod leases;
 pub(crate) mod operator;
 pub(crate) mod probe;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod timed;
 pub(crate) mod watches;
+
+pub use connection::{Call, Failure};
 
 pub(crate) use client::Client;
 pub(crate) use requests::{get_all, get_all_serializable, put};

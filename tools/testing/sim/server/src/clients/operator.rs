@@ -6,12 +6,9 @@ use crate::platform::{Machine, peer_url};
 use crate::random::{between, chance, pick};
 use crate::report;
 use crate::scheduler::{MILLISECOND, now, sleep};
-use crate::world::{World, joining};
+use crate::world::{World, initial_cluster};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
-use reeve_engine::command::COMMAND_FORMAT;
-use reeve_node::MemberRecord;
-use reeve_simulated_disk::SimulatedDevice;
 use std::rc::Rc;
 
 const RETRY_DELAY: u64 = 100 * MILLISECOND;
@@ -64,7 +61,7 @@ impl Client {
         self.call::<()>(path, request).await.is_ok()
     }
 
-    async fn members(&self) -> Vec<pb::Member> {
+    pub(crate) async fn members(&self) -> Vec<pb::Member> {
         let request = pb::MemberListRequest { linearizable: true };
         loop {
             let list = self.call::<pb::MemberListResponse>(cluster_methods::MEMBER_LIST, &request);
@@ -73,6 +70,23 @@ impl Client {
                 Err(_) => sleep(RETRY_DELAY).await,
             }
         }
+    }
+}
+
+impl Client {
+    /// Adds the machine of a new member without starting it. `members` is this client's last response, and lists that member.
+    pub(crate) fn add_joiner(&self, members: &[pb::Member], format: u64) -> Rc<Machine> {
+        let machine = self.world.add_machine(format);
+        let is_listed = |number: &usize| {
+            let url = peer_url(*number);
+            members
+                .iter()
+                .any(|member| member.peer_ur_ls.contains(&url))
+        };
+        let listed = initial_cluster((1..=machine.number).filter(is_listed));
+        (machine.flags).replace(vec![listed, "--initial-cluster-state=existing".to_owned()]);
+        self.machine().inspect(|peer| machine.check_with(peer));
+        machine
     }
 }
 
@@ -87,12 +101,12 @@ pub(crate) async fn ask_for_leader(client: &Client) -> Option<Rc<Machine>> {
     let status = client.call::<pb::StatusResponse>(maintenance_methods::STATUS, &request);
     let leader = status.await.ok()?.leader;
     let mut machines = client.world.machines().into_iter();
-    machines.find(|machine| machine.bootstrap.member == leader)
+    machines.find(|machine| machine.id.get() == leader)
 }
 
 /// Asks `leader` to transfer the leadership to a random member.
 pub(crate) async fn move_leader(world: &Rc<World>, leader: &Rc<Machine>) -> bool {
-    let target_id = world.random_machine().bootstrap.member;
+    let target_id = world.random_machine().id.get();
     let client = Client::new(world, User::Root).on(leader);
     let request = pb::MoveLeaderRequest { target_id };
     client
@@ -119,7 +133,7 @@ pub(crate) async fn compact_repeatedly(world: Rc<World>) {
     }
 }
 
-/// Removes a member whose machine is retired.
+/// Removes a member.
 pub(crate) async fn remove_member(world: &Rc<World>, id: u64) {
     let client = Client::new(world, User::Root);
     while client.members().await.iter().any(|member| member.id == id) {
@@ -134,7 +148,7 @@ pub(crate) async fn remove_member(world: &Rc<World>, id: u64) {
 }
 
 /// Adds a learner on a new machine, and promotes it once it has caught up.
-pub(crate) async fn add_member(world: &Rc<World>) {
+pub(crate) async fn add_member(world: &Rc<World>, format: u64) {
     let client = Client::new(world, User::Root);
     let urls = vec![peer_url(world.next_machine())];
     let (id, members) = loop {
@@ -153,13 +167,7 @@ pub(crate) async fn add_member(world: &Rc<World>) {
             sleep(RETRY_DELAY).await;
         }
     };
-    let record = |member: pb::Member| MemberRecord {
-        peer_urls: member.peer_ur_ls,
-        learner: member.is_learner,
-        ..MemberRecord::bare(member.id)
-    };
-    let bootstrap = joining(id, members.into_iter().map(record).collect());
-    let machine = world.add_machine(bootstrap, SimulatedDevice::new(), COMMAND_FORMAT);
+    let machine = client.add_joiner(&members, format);
     machine.start();
     let is_learner = |member: &pb::Member| member.id == id && member.is_learner;
     while client.members().await.iter().any(is_learner) {
@@ -178,12 +186,12 @@ pub(crate) async fn add_member(world: &Rc<World>) {
 
 /// Registers the address of the machine to which a member has moved.
 pub(crate) async fn update_peer_url(client: &Client, machine: &Machine) {
-    let request = pb::MemberUpdateRequest {
-        id: machine.bootstrap.member,
+    let request = || pb::MemberUpdateRequest {
+        id: machine.id.get(),
         peer_ur_ls: vec![peer_url(machine.number)],
     };
     while !client
-        .send_admin_request(cluster_methods::MEMBER_UPDATE, &request)
+        .send_admin_request(cluster_methods::MEMBER_UPDATE, &request())
         .await
     {
         sleep(RETRY_DELAY).await;

@@ -79,7 +79,7 @@ fn few_keys(world: &World) -> (Bytes, Bytes) {
 }
 
 /// A value of about `bytes` bytes that no other request has.
-pub(super) fn value(world: &World, bytes: usize) -> Bytes {
+pub(crate) fn value(world: &World, bytes: usize) -> Bytes {
     let mut value = format!("{} ", world.unique_id()).into_bytes();
     match between(0, 9) {
         0..=6 => value.extend_from_slice(&RANDOM_BYTES[..bytes]),
@@ -89,7 +89,7 @@ pub(super) fn value(world: &World, bytes: usize) -> Bytes {
     value.into()
 }
 
-pub(super) fn put_request(key: Bytes, value: Bytes) -> pb::PutRequest {
+pub(crate) fn put_request(key: Bytes, value: Bytes) -> pb::PutRequest {
     pb::PutRequest {
         key,
         value,
@@ -113,7 +113,7 @@ fn operations(requests: impl IntoIterator<Item = Request>) -> Vec<pb::RequestOp>
 }
 
 /// A transaction without compares.
-pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
+pub(crate) fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
     TxnRequest {
         success: operations(requests),
         ..TxnRequest::default()
@@ -121,7 +121,7 @@ pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
 }
 
 /// A linearizable read of a range.
-pub(super) fn get(range: (Bytes, Bytes)) -> TxnRequest {
+pub(crate) fn get(range: (Bytes, Bytes)) -> TxnRequest {
     txn([Request::RequestRange(range_request(range))])
 }
 

@@ -19,7 +19,7 @@ const MAX_WATCHERS: usize = 4;
 /// The watch ID in broadcast responses and in rejections of a create request.
 const NO_WATCHER: i64 = -1;
 
-pub(super) fn send(call: &Call, request: RequestUnion) {
+pub(crate) fn send(call: &Call, request: RequestUnion) {
     let request_union = Some(request);
     call.send(&pb::WatchRequest { request_union }, false);
 }

@@ -107,10 +107,7 @@ fn outranked_members(world: &World) -> Vec<u64> {
     let mut machines = world.machines();
     let best = machines.iter().map(rank).min();
     machines.retain(|machine| Some(rank(machine)) > best);
-    machines
-        .iter()
-        .map(|machine| machine.bootstrap.member)
-        .collect()
+    machines.iter().map(|machine| machine.id.get()).collect()
 }
 
 /// Returns the healthy and the faulty machines. The leader is usually faulty.
@@ -195,7 +192,7 @@ impl Observer {
                     "a healthy majority does not serve; last service by machine, in ms: {served:?}"
                 );
             }
-            let is_leader = |machine: &Rc<Machine>| machine.bootstrap.member == newest.leader;
+            let is_leader = |machine: &Rc<Machine>| machine.id.get() == newest.leader;
             // An election that began before the majority was healed may still depose its leader.
             let is_late = newest.at > healed_at + self.max_pause / 2;
             let must_stay =

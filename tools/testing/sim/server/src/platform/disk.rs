@@ -1,5 +1,6 @@
 //! A machine's disk: its latency and faults, and how a process opens its files.
 
+use super::moments::{self, Moment};
 use crate::options::{Fault, Hardware, Options};
 use crate::scheduler::{MICROSECOND, now};
 use crate::{random, report};
@@ -11,7 +12,7 @@ use reeve_net::simulation::Storage;
 use reeve_node::{NodeOptions, recover_page_files, usable_checkpoints};
 use reeve_sim_interpose::outside;
 use reeve_simulated_disk::{
-    self as simulated, Delay, IoOutcome, Request, SimulatedDevice, SimulatedDisk,
+    self as simulated, Delay, IoOutcome, Request, SECTOR_BYTES, SimulatedDevice, SimulatedDisk,
     SimulatedPageFiles, SimulatedSource,
 };
 use std::cell::{Cell, RefCell};
@@ -20,7 +21,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 pub(super) const PAGES: &str = "/pages";
-const WAL: &str = "/wal";
+pub(super) const WAL: &str = "/wal";
 /// The address space for the page file.
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
 /// The errno value of EIO.
@@ -36,13 +37,18 @@ pub(crate) enum WriteFault {
 
 /// The disk operations that do not complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hang {
+pub enum Hang {
+    /// Every operation.
     All,
+    /// Writes and fsyncs of the WAL.
     WalWrites,
     /// Everything but reads and the WAL, as with a frozen file system and `--wal-dir`.
     DataVolume,
+    /// Writes and fsyncs of page files.
     PageWrites,
+    /// The allocation of space for any file.
     Growth,
+    /// Reads of any file.
     Reads,
 }
 
@@ -58,6 +64,15 @@ impl Hang {
             Hang::Growth => request.action == Action::Allocate,
             Hang::Reads => request.action == Action::Read,
         }
+    }
+}
+
+fn moment_of(request: &Request<'_>) -> Option<Moment> {
+    match (request.action, request.path.starts_with(WAL)) {
+        (Action::Write, true) => Some(Moment::WalWrite),
+        (Action::Write, false) => Some(Moment::PageWrite),
+        (Action::Rename, false) => Some(Moment::Installation),
+        _ => None,
     }
 }
 
@@ -141,20 +156,65 @@ pub(crate) struct Drive {
 }
 
 impl Drive {
-    pub(super) fn new(device: SimulatedDevice, hardware: &Hardware) -> Rc<Self> {
+    pub(super) fn new(machine: usize, hardware: &Hardware) -> Rc<Self> {
+        let device = SimulatedDevice::new();
         let faults = Rc::new(DiskFaults {
             latency: Cell::new(hardware.disk_latency),
             is_steady: !hardware.has_jitter,
             ..DiskFaults::default()
         });
         let host = Rc::clone(&faults);
-        device.set_fault_injector(move |request: &Request<'_>| host.decide(request));
+        device.set_fault_injector(move |request: &Request<'_>| {
+            if let Some(moment) = moment_of(request) {
+                moments::reach(moment, machine);
+            }
+            host.decide(request)
+        });
         Rc::new(Drive {
             device,
             faults,
             has_completions: Cell::new(false),
             waiter: RefCell::default(),
         })
+    }
+
+    /// Replaces all files with those of another disk.
+    pub(super) fn replace_files(&self, from: &SimulatedDevice) {
+        for file in self.device.files() {
+            self.device.remove_file(&file);
+        }
+        for file in from.files() {
+            let bytes = from.read_file(&file).unwrap_or_default();
+            self.device.write_file(&file, &bytes);
+        }
+    }
+
+    /// Flips bits in the page file or in an old segment. Corruption at the end of the WAL cannot be told from a torn tail.
+    pub(crate) fn flip_bits(&self) {
+        let mut segments = self.device.files();
+        segments.retain(|path| path.extension().is_some_and(|suffix| suffix == "wal"));
+        segments.sort();
+        segments.truncate(segments.len().saturating_sub(3));
+        let path = if !segments.is_empty() && random::chance(30) {
+            random::pick(&segments)
+        } else {
+            PAGES.into()
+        };
+
+        let bytes = self.device.read_file(&path).unwrap_or_default();
+        let sectors = (0..).zip(bytes.chunks(SECTOR_BYTES));
+        let written = sectors.filter(|(_, sector)| *sector != [0; SECTOR_BYTES]);
+        let written: Vec<u64> = written.map(|(number, _)| number).collect();
+        if written.is_empty() {
+            return;
+        }
+        self.faults.is_corrupt.set(true);
+        report::count(Fault::BitFlip.name());
+        let bits = 8 * SECTOR_BYTES as u64;
+        for _ in 0..random::pick(&[1, 10, 200]) {
+            let bit = random::pick(&written) * bits + random::between(0, bits - 1);
+            self.device.flip_bit(&path, bit);
+        }
     }
 
     /// Limits the size of the disk.
@@ -195,6 +255,17 @@ impl Drive {
         }
     }
 
+    fn attach(self: &Rc<Self>) -> ProcessDisk {
+        ProcessDisk {
+            disk: self.device.attach(),
+            drive: Rc::clone(self),
+        }
+    }
+
+    pub(super) fn peek_wal(self: &Rc<Self>) -> Result<Option<Identity>, WalError> {
+        Wal::peek(&mut self.attach(), Path::new(WAL))
+    }
+
     /// Opens the WAL and the page file, or creates them.
     pub(super) fn open(
         self: &Rc<Self>,
@@ -202,10 +273,7 @@ impl Drive {
         identity: Identity,
         node: &NodeOptions,
     ) -> Result<Storage, String> {
-        let mut disk = ProcessDisk {
-            disk: self.device.attach(),
-            drive: Rc::clone(self),
-        };
+        let mut disk = self.attach();
         let (pages, device) = (Path::new(PAGES), self.device.clone());
         let log = open_wal(&mut disk, options, identity, node.log_cache_bytes).map_err(text)?;
         recover_page_files(&mut disk, &log.wal, pages).map_err(text)?;

@@ -1,13 +1,17 @@
 //! The system interface of a server process, implemented by its machine.
 
 use super::machine::{Machine, address_of, machine_at};
+use super::moments::{self, Moment};
 use crate::options::LeaseCheckpoints;
-use crate::random;
 use crate::scheduler::{self, MICROSECOND};
+use crate::{random, report};
+use bytes::Bytes;
 use reeve_engine::btree::Reader;
-use reeve_engine::wal::Identity;
+use reeve_engine::mvcc::State;
+use reeve_engine::wal::{Identity, WalError};
 use reeve_net::simulation::{Host, SocketId, Storage};
-use reeve_node::NodeOptions;
+use reeve_node::{NodeOptions, Turn};
+use reeve_raft::{Body, Message, Raft};
 use reeve_sim_interpose::outside;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -47,10 +51,6 @@ impl Host for Machine {
         self.format.get()
     }
 
-    fn lease_checkpoint_precision_ms(&self) -> Option<u64> {
-        (self.options().lease_checkpoints == LeaseCheckpoints::Scaled).then_some(1000)
-    }
-
     fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32> {
         if let Some(signal) = self.signal.get() {
             return Poll::Ready(signal);
@@ -59,15 +59,21 @@ impl Host for Machine {
         Poll::Pending
     }
 
+    fn peek_wal(&self) -> Result<Option<Identity>, WalError> {
+        self.drive.peek_wal()
+    }
+
     fn open_storage(&self, identity: Identity, node: &mut NodeOptions) -> Result<Storage, String> {
         let options = self.options();
         node.planted = options.planted;
-        node.force_new_cluster = self.forces_new_cluster.get();
         node.large_store_keys = options.storage.large_store_keys;
         // The server's fixed sizes assume at least 256 MiB of memory.
-        node.log_cache_bytes = 1 << 20;
-        node.apply_bytes = 4 << 20;
-        node.recovered_bytes = 4 << 20;
+        node.log_cache_bytes = options.storage.entry_bytes.min(1 << 20) as usize;
+        node.apply_bytes = options.storage.entry_bytes;
+        node.recovered_bytes = options.storage.entry_bytes;
+        if options.lease_checkpoints == LeaseCheckpoints::Scaled {
+            node.lease_checkpoints.precision_ms = 1000;
+        }
         node.checkpoints.padding_bytes = node.checkpoints.log_bytes;
         self.drive.open(options, identity, node)
     }
@@ -78,8 +84,35 @@ impl Host for Machine {
 
     fn store_opened(&self, reader: Reader) {
         if self.reader.replace(Some(reader)).is_some() {
-            outside(|| crate::report::count("stores replaced"));
+            outside(|| report::count("stores replaced"));
         }
+    }
+
+    fn observe(&self, raft: &Raft, state: State, turn: &Turn) {
+        self.id.set(raft.id());
+        let is_vote =
+            |message: &Message| matches!(message.body, Body::VoteResponse { granted: true });
+        if turn.messages.iter().any(is_vote) {
+            moments::reach(Moment::Vote, self.number);
+        }
+
+        outside(|| {
+            let consensus = self.consensus.borrow();
+            let checked = consensus.borrow_mut().observe(raft, state, &turn.messages);
+            if report::unless_violated(checked) == Some(true) {
+                report::count("leaders");
+                moments::reach(Moment::Election, self.number);
+            }
+        });
+    }
+
+    fn request(
+        &self,
+        address: SocketAddr,
+        request: http::Request<Bytes>,
+        timeout: Duration,
+    ) -> io::Result<http::Response<Bytes>> {
+        self.respond(address, request, timeout)
     }
 
     fn listen(&self, port: u16) -> SocketId {

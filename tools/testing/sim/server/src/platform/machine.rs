@@ -1,28 +1,28 @@
-//! A machine that runs one member: it starts and stops the server process, and schedules the process's reactors.
+//! A machine that runs one member: it schedules the reactors of the server process, and checks its work and memory.
 
+use super::directory::{Directory, Files};
 use super::disk::{Drive, Hang};
 use super::network::Network;
-use crate::options::{LeaseCheckpoints, Options, TOKEN_TTL};
+use super::process::{Exit, Requests};
+use crate::options::Options;
 use crate::random;
 use crate::report::{self, fail};
 use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
 use reeve_engine::btree::Reader;
-use reeve_net::bootstrap::Bootstrap;
-use reeve_net::config::{self, Config, Url};
-use reeve_net::reactor::Stop;
+use reeve_engine::mvcc::{Budget, HashTask, State};
+use reeve_engine::rows::run_to_end;
 use reeve_net::start::{PoolUsage, SimulatedProcess};
-use reeve_sim_checks::Ledger;
-use reeve_sim_interpose::{live_bytes, outside, set_owner, set_time, take_allocator_calls};
-use reeve_simulated_disk::SimulatedDevice;
+use reeve_sim_checks::{Consensus, Ledger};
+use reeve_sim_interpose::{live_bytes, outside, set_time, take_allocator_calls};
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
 pub(crate) const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-const SIGTERM: i32 = 15;
 /// The most allocations and deallocations that a task may make between two yield points. The check counts them because CPU time
 /// would differ between runs of the same seed.
 const WORK_BUDGET: u64 = 20_000;
@@ -57,6 +57,8 @@ pub(crate) struct Environment {
     pub(crate) options: Rc<Options>,
     pub(crate) network: Rc<Network>,
     pub(crate) ledger: Rc<RefCell<Ledger>>,
+    /// The real directory that holds all data directories.
+    pub(crate) root: PathBuf,
 }
 
 /// The scheduling state of one reactor.
@@ -71,19 +73,27 @@ struct Reactor {
 pub(crate) struct Machine {
     /// The machine's number in the network, from 1.
     pub(crate) number: usize,
-    pub(crate) bootstrap: Bootstrap,
+    /// The member ID of its last node; 0 before the first.
+    pub(crate) id: Cell<u64>,
     pub(crate) drive: Rc<Drive>,
     /// The command format that the next process supports.
     pub(crate) format: Cell<u64>,
-    pub(crate) forces_new_cluster: Cell<bool>,
-    /// `--force-new-cluster-bump-amount`.
-    pub(crate) bump_amount: Cell<Option<u64>>,
+    /// The flags that follow those of all machines.
+    pub(crate) flags: RefCell<Vec<String>>,
+    /// The checks that it shares with the members whose Raft logs must agree with its own.
+    pub(crate) consensus: RefCell<Rc<RefCell<Consensus>>>,
+    /// The log lines of the last process.
+    pub(crate) log: RefCell<Vec<String>>,
+    /// An exit that the script has yet to expect.
+    pub(crate) exit: RefCell<Option<Exit>>,
     /// The number of times that the process has started.
     pub(crate) starts: Cell<u64>,
     /// The process never starts again.
     pub(crate) is_retired: Cell<bool>,
     /// The disk has been emptied, so the member may refuse to run.
-    is_emptied: Cell<bool>,
+    pub(super) is_emptied: Cell<bool>,
+    /// An operator is removing the member.
+    pub(crate) is_leaving: Cell<bool>,
     /// The last revision that the process has applied.
     pub(crate) revision: Cell<i64>,
     /// The factor by which the CPU is slower.
@@ -91,8 +101,10 @@ pub(crate) struct Machine {
     pub(super) reader: RefCell<Option<Reader>>,
     pub(super) signal: Cell<Option<i32>>,
     pub(super) signal_waiter: RefCell<Option<Waker>>,
+    pub(super) directory: Directory,
+    pub(super) requests: RefCell<Requests>,
     environment: Environment,
-    process: RefCell<Option<SimulatedProcess>>,
+    pub(super) process: RefCell<Option<SimulatedProcess>>,
     reactors: Vec<Reactor>,
     /// The time of the next scheduled disk completion.
     disk_at: Cell<u64>,
@@ -104,13 +116,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(
-        environment: &Environment,
-        number: usize,
-        bootstrap: Bootstrap,
-        device: SimulatedDevice,
-        format: u64,
-    ) -> Rc<Self> {
+    pub(crate) fn new(environment: &Environment, number: usize, format: u64) -> Rc<Self> {
         let hardware = &environment.options.hardware;
         let reactor = |_| Reactor {
             turn_at: Cell::new(NEVER),
@@ -119,11 +125,16 @@ impl Machine {
         };
         Rc::new(Machine {
             number,
-            bootstrap,
-            drive: Drive::new(device, hardware),
+            id: Cell::default(),
+            drive: Drive::new(number, hardware),
             format: Cell::new(format),
-            forces_new_cluster: Cell::default(),
-            bump_amount: Cell::default(),
+            flags: RefCell::default(),
+            consensus: RefCell::default(),
+            log: RefCell::default(),
+            exit: RefCell::default(),
+            is_leaving: Cell::default(),
+            directory: Directory::new(environment.root.join(format!("m{number}"))),
+            requests: RefCell::default(),
             starts: Cell::default(),
             is_retired: Cell::default(),
             is_emptied: Cell::default(),
@@ -151,7 +162,11 @@ impl Machine {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.process.borrow().is_some()
+        self.process.borrow().is_some() || self.is_asking_peers()
+    }
+
+    pub(crate) fn is_asking_peers(&self) -> bool {
+        self.requests.borrow().pending.is_some()
     }
 
     /// The usage of the process's memory budget.
@@ -160,94 +175,10 @@ impl Machine {
         process.iter().flat_map(SimulatedProcess::pools).collect()
     }
 
-    /// Sets this thread's clock to the machine's time. Machine N starts at N o'clock, which identifies its log lines.
+    /// Sets this thread's clock to the machine's time. Machine N starts at N o'clock, so that no two clocks agree.
     pub(super) fn set_clock(&self) {
         let start = FIRST_DAY + self.number as u64 * 3600 * SECOND;
         set_time(start + now() + now() / self.drift);
-    }
-
-    fn config(&self) -> Config {
-        let (options, address) = (self.options(), address_of(self.number));
-        let urls = |port| Vec::from_iter(Url::parse(&format!("http://{address}:{port}")));
-        let retention = if options.storage.has_auto_compaction {
-            "2s"
-        } else {
-            "0"
-        };
-
-        let mut config = self.default_config();
-        config.member.name = format!("m{}", self.number);
-        config.member.reactors = options.hardware.reactors;
-        config.listeners.listen_peer_urls = urls(PEER_PORT);
-        config.listeners.listen_client_urls = urls(CLIENT_PORT);
-        config.cluster.initial_advertise_peer_urls = urls(PEER_PORT);
-        config.cluster.advertise_client_urls = urls(CLIENT_PORT);
-        // The check would delay every replacement of a member by five seconds.
-        config.cluster.strict_reconfig_check = false;
-
-        config.raft.leader_rank = options.rank_of(self.number) as u32;
-        config.raft.snapshot_count = options.storage.snapshot_count;
-        config.raft.snapshot_catchup_entries = options.storage.catchup_entries;
-        config.storage.checkpoint_bytes = options.storage.dirty_bytes;
-        config.storage.auto_compaction_retention = retention.to_owned();
-        if options.storage.compacts_by_space {
-            config.storage.compact_by_space = true;
-            config.storage.quota_backend_bytes = crate::options::SMALL_QUOTA.cast_signed();
-        }
-        config.recovery.bump_amount = self.bump_amount.get();
-
-        config.auth.auth_token_ttl = TOKEN_TTL / SECOND;
-        config.auth.bcrypt_cost = 4;
-        config.api.watch_progress_notify_interval = Duration::from_millis(500);
-        config
-    }
-
-    /// The defaults with this run's feature gates, which only a flag can set.
-    fn default_config(&self) -> Config {
-        let is_on = self.options().lease_checkpoints != LeaseCheckpoints::Off;
-        let flags = [format!("--feature-gates=LeaseCheckpoint={is_on}")];
-        let Ok(config::Outcome::Run(loaded)) = config::load(&flags, &Default::default()) else {
-            unreachable!("invalid flags: {flags:?}");
-        };
-        loaded.config
-    }
-
-    /// Starts the process, unless it is running or the machine is retired.
-    pub(crate) fn start(self: &Rc<Self>) {
-        if self.is_running() || self.is_retired.get() {
-            return;
-        }
-        report::log(format_args!("machine {} starts", self.number));
-        self.network().power_on(self.number);
-        self.starts.set(self.starts.get() + 1);
-        self.signal.set(None);
-        self.revision.set(0);
-        let faults = &self.drive.faults;
-        faults.has_failed.set(false);
-        faults.was_full.set(faults.is_full.get());
-        self.set_clock();
-        set_owner(self.number);
-        let host = Rc::clone(self);
-        let process = SimulatedProcess::start(host, &self.config(), self.bootstrap.clone());
-        set_owner(0);
-        match process {
-            Ok(process) => drop(self.process.replace(Some(process))),
-            Err(reason) => fail!(Crash, "machine {} cannot start: {reason}", self.number),
-        }
-        self.schedule_ready();
-    }
-
-    /// Starts the process after `delay`.
-    pub(crate) fn start_in(self: &Rc<Self>, delay: u64) {
-        let machine = Rc::clone(self);
-        scheduler::at(now() + delay, move || machine.start());
-    }
-
-    /// Sends SIGTERM. The process restarts once it has exited.
-    pub(crate) fn terminate(self: &Rc<Self>) {
-        self.signal.set(Some(SIGTERM));
-        self.signal_waiter.take().into_iter().for_each(Waker::wake);
-        self.schedule_ready();
     }
 
     /// Sends SIGKILL.
@@ -267,16 +198,37 @@ impl Machine {
 
     /// Deletes all files of a stopped machine.
     pub(crate) fn lose_disk(&self) {
-        let device = &self.drive.device;
-        for file in device.files() {
-            device.remove_file(&file);
-        }
+        self.replace_files(&Files::default());
         self.is_emptied.set(true);
+    }
+
+    pub(crate) fn copy_files(&self) -> Files {
+        let failed = |error| fail!(Crash, "the temporary directory is unusable: {error}");
+        Files {
+            device: self.drive.device.copy(),
+            others: self.directory.copy().map_err(failed).unwrap_or_default(),
+        }
+    }
+
+    /// Replaces all files of a stopped machine. Its log may then differ from what it has told its peers.
+    pub(crate) fn replace_files(&self, files: &Files) {
+        self.consensus.take();
+        self.drive.replace_files(&files.device);
+        if let Err(error) = self.directory.replace(&files.others) {
+            fail!(Crash, "the temporary directory is unusable: {error}");
+        }
+    }
+
+    /// Checks this machine's Raft log and store against those of `other` and its peers.
+    pub(crate) fn check_with(&self, other: &Machine) {
+        let shared = Rc::clone(&other.consensus.borrow());
+        self.consensus.replace(shared);
     }
 
     fn drop_process(&self) {
         self.set_clock();
-        drop((self.process.take(), self.reader.take()));
+        let request = self.requests.borrow_mut().pending.take();
+        drop((self.process.take(), self.reader.take(), request));
         self.signal_waiter.take();
         for reactor in &self.reactors {
             reactor.turn_at.set(NEVER);
@@ -380,17 +332,17 @@ impl Machine {
         }
         reactor.turn_at.set(NEVER);
         let started_at = now();
-        let (timer, exit) = {
+        let _ = take_allocator_calls();
+        let turned = self.enter(|| {
             let process = self.process.borrow();
-            let Some(process) = process.as_ref() else {
-                return;
-            };
-            self.set_clock();
-            let _ = take_allocator_calls();
-            set_owner(self.number);
+            let process = process.as_ref()?;
             process.turn(index);
-            set_owner(0);
-            (process.next_timer(index), process.exit())
+            Some(outside(|| (process.next_timer(index), process.exit())))
+        });
+        let (timer, exit) = match turned {
+            Ok(Some(next)) => next,
+            Ok(None) => return,
+            Err(blocked) => return self.send_request(*blocked),
         };
         self.check_work();
         self.check_memory();
@@ -431,25 +383,31 @@ impl Machine {
         }
     }
 
+    /// Compares the whole store with those that other members have had at the same applied index.
+    pub(crate) fn compare_store(&self) {
+        let Some(reader) = &*self.reader.borrow() else {
+            return;
+        };
+        let (space, mut task) = (reader.space(), HashTask::new());
+        let state = space.with_pages(|| State::load(&reader.view()));
+        let hash = run_to_end(space, || {
+            task.step(&reader.view(), &mut Budget::unlimited())
+        });
+        let (Ok(state), Ok(Ok((hash, _)))) = (state, hash) else {
+            return fail!(Crash, "machine {}: unreadable store", self.number);
+        };
+
+        let consensus = self.consensus.borrow();
+        let compared = (consensus.borrow_mut()).hash(self.id.get(), state.applied_index, hash);
+        if report::unless_violated(compared) == Some(true) {
+            report::count("stores compared");
+        }
+    }
+
     /// Stops the machine permanently.
     pub(crate) fn retire(&self) {
         self.is_retired.set(true);
         self.kill();
-    }
-
-    fn exited(self: &Rc<Self>, exit: Result<Stop, String>) {
-        let (number, faults) = (self.number, &self.drive.faults);
-        report::log(format_args!("machine {number} exits: {exit:?}"));
-        self.kill();
-        // A full disk may prevent a start, but must not stop a running member.
-        let is_explained = faults.has_failed.get() || (faults.was_full.get() && exit.is_err());
-        if faults.is_corrupt.get() || self.is_emptied.get() {
-            self.is_retired.set(true);
-        } else if exit == Ok(Stop::Signal(SIGTERM)) || (is_explained && exit != Ok(Stop::Removed)) {
-            self.start_in(random::between(10 * MILLISECOND, SECOND));
-        } else {
-            fail!(Crash, "machine {number} exited unexpectedly: {exit:?}");
-        }
     }
 
     /// Checks the work that the running task has done since its last yield point.

@@ -411,6 +411,12 @@ impl Network {
         self.cuts.borrow_mut().push(direction);
     }
 
+    /// Ends all partitions and impairments.
+    pub(crate) fn heal_all(&self) {
+        self.cuts.take();
+        self.impairments.take();
+    }
+
     pub(crate) fn heal(&self, direction: (usize, usize)) {
         let mut cuts = self.cuts.borrow_mut();
         if let Some(index) = cuts.iter().position(|cut| *cut == direction) {

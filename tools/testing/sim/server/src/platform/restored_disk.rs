@@ -1,5 +1,6 @@
 //! Fills a simulated disk from a snapshot file, with the steps of a plain `reeveutl snapshot restore`.
 
+use super::directory::Files;
 use super::disk::{MAX_FILE_BYTES, PAGES, open_wal, store_sizes};
 use crate::options::Options;
 use reeve_engine::btree::Store;
@@ -11,23 +12,25 @@ use reeve_import::contents::import_database;
 use reeve_import::new_store::NewStore;
 use reeve_import::snapshot_file::SnapshotFile;
 use reeve_import::{lineage, restored_term};
-use reeve_net::bootstrap::Bootstrap;
-use reeve_node::RestoredMembers;
+use reeve_node::{MemberRecord, RestoredMembers};
 use reeve_simulated_disk::SimulatedDevice;
 use std::error::Error;
 use std::path::Path;
 use std::{fs, thread};
 
-/// The disk of the member of `bootstrap` in a cluster of its peers, and the snapshot's revision.
+const CLUSTER_ID: u64 = 1;
+
+/// The files of the member with this ID in a cluster of `members`, and the snapshot's revision.
 pub(crate) fn restore_disk(
     snapshot: &[u8],
-    bootstrap: &Bootstrap,
+    member_id: u64,
+    members: &[MemberRecord],
     options: &Options,
-) -> Result<(SimulatedDevice, i64), Box<dyn Error>> {
-    let members = RestoredMembers::new(bootstrap.peers.clone())?;
+) -> Result<(Files, i64), Box<dyn Error>> {
+    let members = RestoredMembers::new(members.to_vec())?;
     let identity = Identity {
-        cluster_id: bootstrap.cluster,
-        member_id: bootstrap.member,
+        cluster_id: CLUSTER_ID,
+        member_id,
     };
 
     // The import needs real files. On another thread, it uses neither the run's clock nor its random numbers.
@@ -38,7 +41,8 @@ pub(crate) fn restore_disk(
     let device = SimulatedDevice::new();
     device.write_file(Path::new(PAGES), &pages);
     create_wal(&mut device.attach(), &members, identity, options)?;
-    Ok((device, revision))
+    let others = Vec::new();
+    Ok((Files { device, others }, revision))
 }
 
 /// The bytes of the restored page file, and its revision. They do not depend on the host, because the sizes are the run's.

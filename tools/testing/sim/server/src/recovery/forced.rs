@@ -1,22 +1,20 @@
-//! Recovers the cluster from a snapshot of one member's disk, with `--force-new-cluster`.
+//! Recovers the cluster from a copy of one member's files, with `--force-new-cluster`.
 
 use super::{REPETITIONS, lose_cluster, resume_watchers};
 use crate::checks::{User, ZONES};
 use crate::clients::kv::read_every_member;
 use crate::clients::{Client, operator, put};
-use crate::platform::Machine;
+use crate::platform::{FORCE, Files, Machine};
 use crate::random::between;
 use crate::report;
 use crate::scheduler::{self, MILLISECOND, sleep};
 use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;
-use reeve_simulated_disk::SimulatedDevice;
 use std::rc::Rc;
 
 /// A copy of a running member's disk.
 pub(crate) struct Backup {
-    source: Rc<Machine>,
-    disk: SimulatedDevice,
+    files: Files,
     /// The revision that the member had applied. Its WAL may end slightly before or after it.
     revision: i64,
 }
@@ -27,14 +25,10 @@ pub(crate) async fn take_backup(world: Rc<World>) -> Option<Backup> {
     while world.is_active() {
         let (source, revision) = (world.random_machine(), world.revision());
         let is_intact = source.is_running() && !source.drive.faults.is_corrupt.get();
-        let is_initial_member = !source.bootstrap.founders.is_empty();
+        let is_initial_member = source.number <= world.options.voters && !source.is_leaving.get();
         if is_intact && is_initial_member && source.revision.get() == revision {
-            let disk = source.drive.device.copy();
-            return Some(Backup {
-                source,
-                disk,
-                revision,
-            });
+            let files = source.copy_files();
+            return Some(Backup { files, revision });
         }
         sleep(100 * MILLISECOND).await;
     }
@@ -43,10 +37,8 @@ pub(crate) async fn take_backup(world: Rc<World>) -> Option<Backup> {
 
 pub(crate) async fn run(world: &Rc<World>, backup: Backup) {
     let revision = recover_with_history(world, &backup).await;
-    if world.options.voters > 1 {
-        for _ in 0..REPETITIONS {
-            recover_with_jump(world, &backup, revision).await;
-        }
+    for _ in 0..REPETITIONS {
+        recover_with_jump(world, &backup, revision).await;
     }
 }
 
@@ -57,8 +49,7 @@ async fn recover_with_history(world: &Rc<World>, backup: &Backup) -> i64 {
     let issued = world.revision();
     ledger.borrow_mut().is_frozen = true;
 
-    // A single member keeps its history by default.
-    let machine = force(world, backup, (world.options.voters > 1).then_some(0));
+    let machine = force(world, backup, &[FORCE, "--force-new-cluster-bump-amount=0"]);
     operator::update_peer_url(&Client::new(world, User::Root), &machine).await;
     let revision = machine.revision.get();
 
@@ -75,13 +66,13 @@ async fn recover_with_history(world: &Rc<World>, backup: &Backup) -> i64 {
 async fn recover_with_jump(world: &Rc<World>, backup: &Backup, revision: i64) {
     lose_cluster(world);
     world.history.borrow_mut().expect_jump_from(revision);
-    let machine = force(world, backup, None);
+    let machine = force(world, backup, &[FORCE]);
     let watchers = resume_watchers(world, revision);
     operator::update_peer_url(&Client::new(world, User::Root), &machine).await;
 
     // The jump must neither be lost nor repeated.
     if !world.options.is_fault_free() {
-        machine.forces_new_cluster.set(false);
+        machine.flags.take();
         machine.lose_power();
         machine.start();
     }
@@ -92,18 +83,17 @@ async fn recover_with_jump(world: &Rc<World>, backup: &Backup, revision: i64) {
 }
 
 /// Starts a new machine on a copy of the backup.
-fn force(world: &World, backup: &Backup, bump_amount: Option<u64>) -> Rc<Machine> {
-    let bootstrap = backup.source.bootstrap.clone();
-    let machine = world.add_machine(bootstrap, backup.disk.copy(), COMMAND_FORMAT);
-    machine.forces_new_cluster.set(true);
-    machine.bump_amount.set(bump_amount);
+fn force(world: &World, backup: &Backup, flags: &[&str]) -> Rc<Machine> {
+    let machine = world.add_machine(COMMAND_FORMAT);
+    machine.replace_files(&backup.files);
+    (machine.flags).replace(flags.iter().copied().map(str::to_owned).collect());
     machine.start();
     machine
 }
 
 /// Adds a second member, and checks the data on both.
 async fn grow_and_use(world: &Rc<World>) {
-    operator::add_member(world).await;
+    operator::add_member(world, COMMAND_FORMAT).await;
     let client = Client::new(world, User::Root);
     client.retry_until_success(|| put(world, ZONES[0])).await;
     read_every_member(world).await;

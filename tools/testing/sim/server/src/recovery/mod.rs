@@ -18,6 +18,8 @@ const REPETITIONS: usize = 2;
 
 fn lose_cluster(world: &World) {
     world.machines().iter().for_each(|machine| machine.retire());
+    // A forced member asks its peers in turn here, so their timeouts would add up.
+    (1..world.next_machine()).for_each(|number| world.network.power_on(number));
     world.history.borrow_mut().compaction_acknowledged = 0;
 }
 

@@ -4,12 +4,13 @@ use super::{REPETITIONS, lose_cluster, resume_watchers};
 use crate::checks::User;
 use crate::clients::kv::{read_every_member, use_every_member};
 use crate::clients::{Client, bulk, get_all_serializable};
-use crate::platform::{Machine, restore_disk};
+use crate::platform::{Machine, peer_url, restore_disk};
 use crate::random::{between, chance, pick};
 use crate::report::{self, fail};
 use crate::scheduler::{self, MILLISECOND, sleep, spawn};
-use crate::world::{World, initial_member, joining};
+use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;
+use reeve_node::MemberRecord;
 use std::error::Error;
 use std::rc::Rc;
 
@@ -38,14 +39,20 @@ pub(crate) async fn run(world: &Rc<World>) {
 
 /// Adds the machines of the restored cluster without starting them. Returns the snapshot's revision.
 fn restore_machines(world: &World, file: &[u8]) -> Result<i64, Box<dyn Error>> {
-    let numbers = (world.next_machine()..).take(world.options.voters);
-    let members = Vec::from_iter(numbers.map(initial_member));
+    let machines = world.add_founders(world.options.voters, COMMAND_FORMAT);
+    let record = |machine: &Rc<Machine>| MemberRecord {
+        name: format!("m{}", machine.number),
+        peer_urls: vec![peer_url(machine.number)],
+        ..MemberRecord::bare(machine.number as u64)
+    };
+    let members = Vec::from_iter(machines.iter().map(record));
+
     let mut revision = 0;
-    for member in &members {
-        let bootstrap = joining(member.id, members.clone());
-        let disk;
-        (disk, revision) = restore_disk(file, &bootstrap, &world.options)?;
-        world.add_machine(bootstrap, disk, COMMAND_FORMAT);
+    for (machine, member) in machines.iter().zip(&members) {
+        let files;
+        (files, revision) = restore_disk(file, member.id, &members, &world.options)?;
+        machine.replace_files(&files);
+        machine.check_with(&machines[0]);
     }
     Ok(revision)
 }

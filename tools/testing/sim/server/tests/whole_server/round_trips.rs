@@ -1,6 +1,6 @@
 //! The round trips between members, and the fsyncs, that each kind of request waits for in sequence.
 
-use reeve_server_sim::{Caller, Setting, silence_servers};
+use reeve_server_sim::{Caller, Setting};
 use reeve_tier::size;
 
 /// A request, its round trips with three voters and with five (each on the leader and on a follower), and its fsyncs.
@@ -77,7 +77,6 @@ fn check_setting(setting: Setting) {
 }
 
 fn check(voters: usize, has_other_writes: bool) {
-    silence_servers().unwrap();
     let callers = [Caller::Root, Caller::Anonymous, Caller::User];
     let count = size(1, if has_other_writes { 2 } else { 3 }, 3);
     for caller in callers.into_iter().take(count) {
@@ -111,7 +110,6 @@ fn five_voters_next_to_other_writes() {
 
 #[test]
 fn a_lease_of_two_seconds_survives_a_round_trip_of_300_ms() {
-    silence_servers().unwrap();
     for (voters, caller) in [(3, Caller::Anonymous), (3, Caller::User), (5, Caller::Root)] {
         let setting = Setting {
             voters,
