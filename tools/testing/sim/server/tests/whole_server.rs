@@ -281,15 +281,15 @@ planted! {
     keepalive_one_at_a_time: Lease, [NoFaults, ManyLeases, Latency];
     keepalive_not_forwarded: Lease, [Leases];
     clock_in_seconds: Lease, [Leases, NoFaults];
-    stale_auth_state: Permission, [Auth, Latency], 13;
+    stale_auth_state: Permission, [Auth, Latency];
     auth_barrier_ignored: Permission, [Auth, Latency];
-    retried_without_stamp: Permission, [Auth, Latency], 31;
+    retried_without_stamp: Permission, [Auth, Latency], 93;
     pending_grant_ignored: Lease, [Leases, Latency], 82;
-    token_replayed: Permission, [Auth, Crashes, LongReplays], 51;
+    token_replayed: Permission, [Auth, Crashes, LongReplays], 87;
     token_survives_password_change: Permission, [Auth];
-    watch_not_reauthorized: Permission, [Auth, Latency];
+    watch_not_reauthorized: Permission, [Auth, Latency], 41;
     long_read_not_authorized: Permission, [Auth];
-    range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys], 91;
+    range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys], 95;
     read_index_skipped: Linearizability, [Latency];
     read_joins_sent_request: Linearizability, [Latency];
     old_store_kept: Linearizability | Watch, [Snapshots];
@@ -306,13 +306,13 @@ planted! {
     slow_watcher_skips_revision: Watch, [LargeValues], 9;
     progress_while_lagging: Watch, [Watches];
     progress_ahead_of_events: Watch, [Watches], 25;
-    writes_in_arrival_order: Availability, [NoFaults], 67;
-    ring_gap_ignored: Watch, [Watches], 36;
-    skipped_events_lost: Watch, [Watches], 26;
+    writes_in_arrival_order: Availability, [NoFaults];
+    ring_gap_ignored: Watch, [Watches];
+    skipped_events_lost: Watch, [Watches], 29;
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
-    emptied_peer_accepted: Linearizability | Consensus, [EmptiedMembers];
+    emptied_peer_accepted: Linearizability | Consensus, [EmptiedMembers], 43;
     former_peers_ignored: Linearizability | Consensus, [WipedFounder];
     jump_by_fixed_amount: Recovery, [ForcedJumps];
 }
