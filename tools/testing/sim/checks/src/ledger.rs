@@ -113,7 +113,12 @@ impl Ledger {
         Ok(last)
     }
 
-    fn record(&mut self, revision: i64, mut event: Event, now: u64) -> Result<(), String> {
+    pub(crate) fn record(
+        &mut self,
+        revision: i64,
+        mut event: Event,
+        now: u64,
+    ) -> Result<(), String> {
         if revision == self.revision() + 1 {
             let new = Revision {
                 applied_at: now,

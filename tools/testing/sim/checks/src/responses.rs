@@ -194,7 +194,7 @@ mod tests {
         for base in 1..=times {
             let mut events = evaluate(&ledger, base, &put()).events;
             events[0].prev_kv = None;
-            ledger.record_or_compare(base + 1, events, 1).unwrap();
+            ledger.record(base + 1, events.remove(0), 1).unwrap();
         }
         ledger
     }
