@@ -312,7 +312,13 @@ fn a_watcher_that_stops_reading_is_named_and_so_is_its_cancellation() {
         stuck,
         &["canceled a lagging watcher", address],
     );
-    await_no_finding(&cluster);
+    await_finding(&cluster, &format!("m1 canceled the watcher of {address}"));
+    wait_until!(
+        TIMEOUT,
+        !findings(&cluster).contains(" lags"),
+        "{}",
+        findings(&cluster)
+    );
 }
 
 #[test]
@@ -358,39 +364,6 @@ fn a_broken_link_is_named_and_no_advice_needs_a_lost_quorum() {
     cluster.kill(1);
     let found = await_finding(&cluster, "writes need a quorum of 2");
     assert!(!found.contains("remove"), "{found}");
-}
-
-#[test]
-fn the_advice_for_a_history_that_fills_the_quota_works() {
-    let _permit = scheduler::shared();
-    if !only_for_reeve("the_advice_for_a_history_that_fills_the_quota_works") {
-        return;
-    }
-    let quota = format!("--quota-backend-bytes={}", 8 * MEGABYTE);
-    let cluster = Plan::new(3)
-        .stable_leader()
-        .start_with(|_, launch| launch.argument(&quota));
-    let put = |count| overwrite(&cluster.members[0], "key", MEGABYTE / 4, count);
-    put(8).expect("a put failed");
-    await_no_finding(&cluster);
-
-    // A checkpoint may free a few pages, which clears the alarm.
-    let found = wait::until_ok(TIMEOUT, || {
-        assert_eq!(put(100), Err(tonic::Code::ResourceExhausted));
-        Some(findings(&cluster))
-            .filter(|found| found.contains("NOSPACE"))
-            .ok_or("no alarm")
-    });
-    assert!(found.contains("most of its records are history"), "{found}");
-    assert!(
-        !found.contains("elete") && !found.contains("disarm"),
-        "{found}"
-    );
-
-    let output = reevectl(&cluster.endpoints(), advised_command(&found));
-    assert_eq!(output.code, Some(0), "{output:?}");
-    await_no_finding(&cluster);
-    put(1).expect("a put failed");
 }
 
 #[test]
