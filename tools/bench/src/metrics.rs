@@ -68,7 +68,10 @@ fn parse(body: &str) -> Metrics {
             has_known_prefix,
             name.ends_with("_bucket"),
             value.parse::<f64>(),
-        ) {
+        )
+            // JSON has no infinite numbers, so a result with one could not be read again.
+            && value.is_finite()
+        {
             *metrics.entry(name.to_owned()).or_default() += value;
         }
     }
