@@ -97,7 +97,10 @@ fn requests_without_a_quorum_are_logged_and_delay_a_shutdown() {
     Script::new().run(async |_, [m1, m2, m3]| {
         m1.kill();
         m2.kill();
-        m3.get("key").await.unwrap_err();
+        // The client picks one of several methods for each read, and only `Range` has this line.
+        for _ in 0..30 {
+            m3.get("key").await.unwrap_err();
+        }
         let error = r#""error":"etcdserver: "#;
         (m3.logs(&["apply request took too long", "read-only range", error])).await;
 

@@ -94,8 +94,10 @@ fn a_read_on_a_follower_that_lags() {
         async |_, [m1, m2, _]| {
             m1.lead().await;
             m1.drop_large_packets_to(&m2);
-            m1.put("key", 10_000).await.unwrap();
-            m2.get("key").await.unwrap_err();
+            // A large value could be compressed to a small packet.
+            let key = "k".repeat(10_000);
+            m1.put(&key, 10).await.unwrap();
+            m2.get(&key).await.unwrap_err();
         },
     );
 }
