@@ -8,8 +8,8 @@ use crate::scheduler::{MILLISECOND, SECOND, sleep, timeout};
 use crate::world::World;
 use std::rc::Rc;
 
-/// Longer than an election.
-const PATIENCE: u64 = 3 * SECOND;
+/// How long a fault waits for its moment. This is longer than an election.
+const MOMENT_TIMEOUT: u64 = 3 * SECOND;
 
 /// Restarts the machine soon, often within the same election.
 async fn crash(machine: &Rc<Machine>) {
@@ -24,7 +24,7 @@ async fn crash(machine: &Rc<Machine>) {
 }
 
 async fn next(moment: Moment, only: Option<usize>) -> Option<usize> {
-    timeout(PATIENCE, moments::next(moment, only)).await
+    timeout(MOMENT_TIMEOUT, moments::next(moment, only)).await
 }
 
 /// Kills the leader, and waits until any member reaches `moment` in the election that follows.
