@@ -2,6 +2,6 @@ apiVersion: v2
 name: reeve
 description: A strongly consistent key-value store with the etcd v3 API
 type: application
-version: 0.8.0
-appVersion: "3.7.5-reeve.0.8.0"
+version: 0.9.0
+appVersion: "3.7.5-reeve.0.9.0"
 kubeVersion: ">=1.27.0-0"
