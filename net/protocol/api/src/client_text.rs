@@ -3,6 +3,9 @@
 use crate::clientspb::{Limit, Selector};
 use std::fmt;
 
+/// The start of the error for a request that a limit has refused. Its code is `Unavailable`, although the member is healthy.
+pub const LIMIT_REFUSAL: &str = "the request was not executed: ";
+
 impl fmt::Display for Selector {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.user.is_empty() {

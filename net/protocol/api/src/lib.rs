@@ -17,6 +17,7 @@ mod key_range;
 mod lease_id;
 
 pub use client_rank::REQUEST_BYTES;
+pub use client_text::LIMIT_REFUSAL;
 pub use key_range::prefix_end;
 pub use lease_id::lease_to_hex;
 

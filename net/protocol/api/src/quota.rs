@@ -20,7 +20,9 @@ pub enum InvalidQuota {
     TooMany,
     #[error("the prefix of a quota must have 1 to {MAX_PREFIX_BYTES} bytes")]
     PrefixLength,
-    #[error("the quota of \"{0}\" needs a limit on its bytes or on its keys")]
+    #[error(
+        "the quota of \"{0}\" needs a limit on its bytes or on its keys; to lift both, remove the quota"
+    )]
     NoLimit(String),
     #[error("the prefixes \"{0}\" and \"{1}\" overlap, so only one of them can have a quota")]
     Overlap(String, String),

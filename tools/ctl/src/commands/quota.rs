@@ -69,7 +69,7 @@ async fn fetch(client: &Client) -> Result<Vec<PrefixUsage>, Failure> {
         .await
     {
         Err(status) if status.code() == Code::Unimplemented => Err(Failure::error(
-            "this endpoint has no quotas on prefixes: they need a member of Reeve 0.9.0 or later",
+            "this endpoint has no quotas on prefixes: name a member of Reeve 0.9.0 or later, and not a proxy",
         )),
         response => Ok(response?.read::<UsageResponse>()?.prefixes),
     }

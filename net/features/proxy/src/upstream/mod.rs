@@ -12,6 +12,7 @@ use crate::memory::CallMemory;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use node::{Node, Purpose, StreamSlot};
+use reeve_api::LIMIT_REFUSAL;
 use reeve_client::is_caused_by;
 use reeve_platform::log;
 use std::error::Error as _;
@@ -296,13 +297,11 @@ impl Cluster {
 
     /// Fails over if the error indicates a failure of the member rather than a rejected request.
     pub(crate) fn record_failure(&self, member: &Member, status: &Status) {
-        let member_failures = [
-            Code::Unavailable,
-            Code::Cancelled,
-            Code::Unknown,
-            Code::Internal,
-        ];
-        if member_failures.contains(&status.code()) {
+        let is_broken = matches!(
+            status.code(),
+            Code::Cancelled | Code::Unknown | Code::Internal
+        );
+        if is_broken || is_unavailable(status) {
             self.fail_over(
                 member.node_index,
                 is_connection_error(status).then(|| status.message()),
@@ -357,7 +356,7 @@ impl Cluster {
                 Err(status) => status,
             };
             let is_unsent = is_caused_by::<tonic::ConnectError>(&status);
-            let is_unavailable = status.code() == Code::Unavailable || is_connection_error(&status);
+            let is_unavailable = is_unavailable(&status) || is_connection_error(&status);
             if is_unsent || is_unavailable {
                 self.fail_over(
                     node_index,
@@ -450,6 +449,11 @@ fn is_timeout(status: &Status) -> bool {
     is_caused_by::<tonic::TimeoutExpired>(status)
 }
 
+/// Whether the member cannot serve. A limit on one client must not move the others to another member.
+fn is_unavailable(status: &Status) -> bool {
+    status.code() == Code::Unavailable && !status.message().starts_with(LIMIT_REFUSAL)
+}
+
 /// Whether the connection failed. A status sent by a member has no source error.
 fn is_connection_error(status: &Status) -> bool {
     status.source().is_some() && !is_timeout(status)
@@ -480,6 +484,17 @@ mod tests {
         let status = cluster.unary(&call, Bytes::new()).await.unwrap_err();
         assert_eq!(status.code(), Code::DeadlineExceeded);
         assert_eq!(cluster.current.load(Ordering::Relaxed), before + 1);
+    }
+
+    #[tokio::test]
+    async fn a_limit_causes_neither_a_failover_nor_a_retry() {
+        let cluster = cluster(&[0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+        let before = cluster.current.load(Ordering::Relaxed);
+        let mut call = Call::internal("/nothing/Nothing");
+        call.is_retryable = true;
+        let refuse = |_, _| async { Err::<(), _>(Status::unavailable(LIMIT_REFUSAL)) };
+        cluster.send_with_failover(&call, refuse).await.unwrap_err();
+        assert_eq!(cluster.current.load(Ordering::Relaxed), before);
     }
 
     #[tokio::test]

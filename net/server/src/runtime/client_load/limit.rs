@@ -15,7 +15,7 @@ const PACE_INTERVAL: Duration = Duration::from_millis(5);
 /// Receives what a request has paid for its response, once it is admitted.
 type Waiter = Arc<ThreadReply<u64>>;
 
-/// The rates that an operator has set for a client. Temporary ones replace the permanent ones until they end.
+/// The rates that an operator has set for a client. Until it ends, a temporary rate replaces the permanent one of its kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) temporary: Option<(Rates, Instant)>,
@@ -24,8 +24,12 @@ pub(crate) struct Terms {
 
 impl Terms {
     fn rates(self) -> Rates {
-        let temporary = self.temporary.map(|(rates, _)| rates);
-        temporary.or(self.permanent).unwrap_or_default()
+        let temporary = self.temporary.map(|(rates, _)| rates).unwrap_or_default();
+        let permanent = self.permanent.unwrap_or_default();
+        Rates {
+            requests: temporary.requests.or(permanent.requests),
+            bytes: temporary.bytes.or(permanent.bytes),
+        }
     }
 }
 

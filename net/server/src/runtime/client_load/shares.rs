@@ -15,7 +15,7 @@ use std::time::Instant;
 pub(super) const MAX_WAITING: usize = 16_384;
 const MAX_WAITING_BYTES: u64 = 16 << 20;
 
-/// While this many flows owe for finished calls, no request is admitted. Otherwise each new connection could run up a debt.
+/// While this many flows owe for finished calls, the requests with which a new connection could run up another debt must wait.
 const MAX_DEBTORS: usize = 4;
 
 /// The served turns that are kept beyond those of the waiting flows.
@@ -37,6 +37,8 @@ pub(crate) struct Demand {
     pub(crate) held_bytes: u64,
     /// The size of the flow's last response, if it has had one.
     pub(crate) last_response: Option<u64>,
+    /// Its response may be large, and its connection has not had such a response yet.
+    pub(crate) is_first_read: bool,
 }
 
 /// A flow that has a debt or waiting requests.
@@ -59,9 +61,9 @@ pub(super) struct Shares<T> {
     /// The tokens that a flow would have received if it had always waited, as nanoseconds of the rates.
     virtual_time: u64,
     accounts: BTreeMap<Flow, Account<T>>,
-    /// Each account has a turn in one of these.
-    debt_turns: BTreeSet<(u64, Flow)>,
-    request_turns: BTreeSet<(u64, Flow)>,
+    /// Each account has a turn in one of these. The risky turns are skipped while there are [`MAX_DEBTORS`].
+    turns: BTreeSet<(u64, Flow)>,
+    risky_turns: BTreeSet<(u64, Flow)>,
     debtors: BTreeSet<Flow>,
     /// The last served turn of each flow. It counts while it is ahead of the virtual time.
     served: BTreeMap<Flow, u64>,
@@ -78,8 +80,8 @@ impl<T> Shares<T> {
             bucket: Bucket::new(rates, now),
             virtual_time: 0,
             accounts: BTreeMap::new(),
-            debt_turns: BTreeSet::new(),
-            request_turns: BTreeSet::new(),
+            turns: BTreeSet::new(),
+            risky_turns: BTreeSet::new(),
             debtors: BTreeSet::new(),
             served: BTreeMap::new(),
             last_response: u64::MAX,
@@ -116,8 +118,8 @@ impl<T> Shares<T> {
             start: self.start_of(flow),
             turn: 0,
         });
-        self.debt_turns.remove(&(account.turn, flow));
-        self.request_turns.remove(&(account.turn, flow));
+        self.turns.remove(&(account.turn, flow));
+        self.risky_turns.remove(&(account.turn, flow));
         self.waiting -= account.waiting.len();
         self.held_bytes -= account.held_bytes;
 
@@ -130,10 +132,11 @@ impl<T> Shares<T> {
         }
         if let Some(cost) = self.next_cost(&account) {
             account.turn = account.start.saturating_add(self.rates().time_for(cost));
-            if cost.is_request {
-                self.request_turns.insert((account.turn, flow));
+            let next = account.waiting.values().next();
+            if cost.is_request && next.is_some_and(|(demand, _)| self.is_risky(demand)) {
+                self.risky_turns.insert((account.turn, flow));
             } else {
-                self.debt_turns.insert((account.turn, flow));
+                self.turns.insert((account.turn, flow));
             }
             self.accounts.insert(flow, account);
         }
@@ -163,19 +166,18 @@ impl<T> Shares<T> {
         }
     }
 
-    fn admits_requests(&self) -> bool {
+    /// Whether a client could evade its limit by sending each such request on a new connection.
+    fn is_risky(&self, demand: &Demand) -> bool {
+        demand.is_first_read || demand.request_bytes > self.rates().installment()
+    }
+
+    fn admits_risks(&self) -> bool {
         self.debtors.len() < MAX_DEBTORS
     }
 
     fn next_turn(&self) -> Option<(u64, Flow)> {
-        let request = self.request_turns.first();
-        let request = request.filter(|_| self.admits_requests());
-        self.debt_turns
-            .first()
-            .into_iter()
-            .chain(request)
-            .min()
-            .copied()
+        let risky = self.risky_turns.first().filter(|_| self.admits_risks());
+        self.turns.first().into_iter().chain(risky).min().copied()
     }
 
     /// Pays for a flow without an account, if its turn would be the next.
@@ -220,8 +222,8 @@ impl<T> Shares<T> {
     /// Admits a request, unless it would have to wait. Returns what it has paid for its response.
     pub(super) fn try_admit(&mut self, demand: Demand) -> Option<u64> {
         let cost = self.cost_of(demand);
-        (self.admits_requests() && self.pay_at_once(demand.flow, cost))
-            .then(|| self.book(demand, cost))
+        let may_pass = self.admits_risks() || !self.is_risky(&demand);
+        (may_pass && self.pay_at_once(demand.flow, cost)).then(|| self.book(demand, cost))
     }
 
     /// Queues a request and returns its ticket, unless the queue is full and the flow has its share of it.

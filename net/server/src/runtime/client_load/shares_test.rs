@@ -64,6 +64,7 @@ fn demand(connection: u32, request_bytes: u64) -> Demand {
         request_bytes,
         held_bytes: request_bytes,
         last_response: None,
+        is_first_read: true,
     }
 }
 
@@ -96,6 +97,7 @@ fn run(rates: Rates, clients: &[Client]) -> Vec<Outcome> {
         for (index, client) in clients.iter().enumerate() {
             let mut demand = demand(index as u32, client.request);
             (demand.held_bytes, demand.last_response) = (0, last_responses[index]);
+            demand.is_first_read = client.request == 0 && demand.last_response.is_none();
             demand.flow.is_watch = client.concurrency == 0;
 
             let is_due = at >= outcomes[index].last_at + client.interval;
@@ -170,6 +172,31 @@ fn a_modest_connection_does_not_wait_behind_a_flooder() {
 }
 
 #[test]
+fn many_large_reads_do_not_stop_a_modest_connection() {
+    let heartbeat = Client {
+        request: 100,
+        reconnects: true,
+        ..lister(1, 0)
+    };
+    for modest in [heartbeat, lister(1, 100)] {
+        let mut clients = vec![modest];
+        clients.extend([lister(1, 12 * MB); 10]);
+        let outcome = run(rates(None, Some(MB)), &clients)[0];
+        assert!(outcome.count > 10 * SECONDS, "{outcome:?}");
+    }
+}
+
+#[test]
+fn large_writes_on_new_connections_do_not_evade_the_limit() {
+    let writer = Client {
+        request: MB,
+        reconnects: true,
+        ..lister(1, 0)
+    };
+    assert_near(bytes_per_second(&run(rates(None, Some(MB)), &[writer])), MB);
+}
+
+#[test]
 fn busy_connections_and_watchers_get_equal_shares() {
     let clients = [
         lister(100, 300_000),
@@ -198,7 +225,7 @@ fn neither_new_connections_nor_wrong_estimates_evade_the_limit() {
 }
 
 #[test]
-fn the_debts_of_closed_streams_hold_back_new_requests() {
+fn the_debts_of_closed_streams_hold_back_new_readers() {
     let start = Instant::now();
     let mut shares = Shares::<()>::new(rates(None, Some(MB)), start);
     let flows = Vec::from_iter((0..4).map(|connection| demand(connection, 0).flow));

@@ -9,6 +9,7 @@ use crate::runtime::client_load::{ClientLoad, Demand, Flow, Limit, Pass, Rules, 
 use crate::runtime::reactor;
 use crate::services::errors;
 use futures_lite::future;
+use reeve_api::LIMIT_REFUSAL;
 use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{
     auth_methods as auth, cluster_methods, kv_methods, lease_methods, maintenance_methods,
@@ -16,6 +17,8 @@ use reeve_api::etcdserverpb::{
 use reeve_api::health::health_methods;
 use reeve_api::journalpb::journal_methods;
 use reeve_api::settingspb::settings_methods;
+use reeve_api::spacepb::space_methods;
+use reeve_api::v3lockpb::lock_methods;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,7 +55,7 @@ pub(super) fn is_exempt(path: &str, request: &[u8]) -> bool {
         cluster_methods::MEMBER_LIST | auth::AUTH_STATUS | auth::USER_GET | auth::ROLE_GET => true,
         // An empty request asks only for the cluster's identity, as `doctor` does.
         journal_methods::REVISION_TIMES => request.is_empty(),
-        settings_methods::GET | settings_methods::CHANGE => true,
+        settings_methods::GET | settings_methods::CHANGE | space_methods::METRICS => true,
         _ => clients_methods::Method::from_path(path).is_some(),
     }
 }
@@ -94,9 +97,26 @@ pub(super) fn limits_on<'a>(
     limits.filter(move |limit| is_from(&limit.client, context, user))
 }
 
+/// Whether the response of a method has at most one key.
+pub(super) fn is_plain_write(path: &str) -> bool {
+    matches!(
+        path,
+        kv_methods::PUT
+            | lease_methods::LEASE_GRANT
+            | lease_methods::LEASE_REVOKE
+            | lock_methods::LOCK
+            | lock_methods::UNLOCK
+    )
+}
+
 /// The demand of a unary request that has arrived.
 pub(super) fn unary_demand(context: &RequestContext, bytes: usize) -> Demand {
     let load = &context.connection.load;
+    let last_response = if is_plain_write(context.path()) {
+        Some(0)
+    } else {
+        load.last_response.get()
+    };
     Demand {
         flow: Flow {
             connection: load.id,
@@ -104,7 +124,8 @@ pub(super) fn unary_demand(context: &RequestContext, bytes: usize) -> Demand {
         },
         request_bytes: bytes as u64,
         held_bytes: bytes as u64,
-        last_response: load.last_response.get(),
+        last_response,
+        is_first_read: last_response.is_none(),
     }
 }
 
@@ -113,7 +134,7 @@ fn refusal(limit: &Limit, reason: &str) -> Status {
     count(Count::LimitRefusals, 1);
     let limit = limit.to_message();
     Status::unavailable(format!(
-        "the request was not executed: {limit} on this member, and {reason}"
+        "{LIMIT_REFUSAL}{limit} on this member, and {reason}"
     ))
 }
 

@@ -3,7 +3,7 @@
 
 use super::Clients;
 use super::admission::{
-    is_exempt, is_from, limits_on, names_a_user, passes_as_probe, unary_demand,
+    is_exempt, is_from, is_plain_write, limits_on, names_a_user, passes_as_probe, unary_demand,
 };
 use super::keys::key_range;
 use super::stream_gate::StreamGate;
@@ -80,9 +80,12 @@ fn serve_admitted(
     mut responder: Responder,
 ) {
     let load = Rc::clone(&context.connection.load);
+    let is_read = !is_plain_write(context.path());
     responder.observe(Box::new(move |outcome| {
         let bytes = response_bytes(outcome);
-        load.last_response.set(bytes.or(load.last_response.get()));
+        if is_read && bytes.is_some() {
+            load.last_response.set(bytes);
+        }
         for pass in passes {
             pass.settle(bytes);
         }

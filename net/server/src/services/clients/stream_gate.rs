@@ -131,6 +131,7 @@ impl Throttle for StreamGate {
             request_bytes: request_bytes as u64,
             held_bytes: request_bytes as u64,
             last_response: Some(0),
+            is_first_read: self.context.connection.load.last_response.get().is_none(),
         };
         Box::pin(async move {
             let passes = (self.clients).pass(&limits, &self.context, demand, || true);

@@ -2,6 +2,7 @@
 
 use super::control::{Reach, seconds};
 use super::members::Members;
+use crate::client::Client;
 use crate::commands::setting;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -47,14 +48,21 @@ async fn lift_temporary(
     Ok(lifted.max().unwrap_or(0))
 }
 
-/// Lifts the permanent limit of a client, or all. Returns their number.
-async fn lift_permanent(context: &Context, client: Option<&pb::Selector>) -> Result<u64, Failure> {
-    let (cluster, _) = context.connect().await?;
+/// The permanent limit of a client, or all.
+async fn read_permanent(
+    cluster: &Client,
+    client: Option<&pb::Selector>,
+) -> Result<Vec<pb::Limit>, Failure> {
     let request = GetRequest::default();
     let response = cluster.call(settings_methods::GET, &request).await?;
     let current = response.read::<GetResponse>()?.cluster.unwrap_or_default();
+    Ok(permanent_on(client, current.client_limits))
+}
 
-    let lifted = permanent_on(client, current.client_limits);
+/// Lifts the permanent limit of a client, or all. Returns their number.
+async fn lift_permanent(context: &Context, client: Option<&pb::Selector>) -> Result<u64, Failure> {
+    let (cluster, _) = context.connect().await?;
+    let lifted = read_permanent(&cluster, client).await?;
     let count = lifted.len() as u64;
     setting::change(&cluster, settings(lifted), ClusterSettings::default()).await?;
     Ok(count)
@@ -79,6 +87,10 @@ pub(super) async fn set(context: &Context, options: &LimitClient) -> Result<(), 
     let reach = Reach::of(&mut members, &client, true).await?;
     if options.permanent {
         let (cluster, _) = context.connect().await?;
+        if let Some(old) = read_permanent(&cluster, Some(&client)).await?.pop() {
+            limit.requests = limit.requests.or(old.requests);
+            limit.bytes = limit.bytes.or(old.bytes);
+        }
         let set = settings(vec![limit.clone()]);
         setting::change(&cluster, ClusterSettings::default(), set).await?;
         // A temporary limit would keep the new one from taking effect.

@@ -97,6 +97,20 @@ fn a_temporary_limit_replaces_a_permanent_one_until_it_is_lifted() {
 }
 
 #[test]
+fn a_limit_on_requests_keeps_the_permanent_limit_on_bytes() {
+    let site = Site::start(1, &[]).with_users(&["app"]);
+    site.limit_permanently("app", 5);
+    site.ctl("client limit --name=app --bytes=1MB --permanent");
+    assert_eq!(site.rates(), [(5, true)]);
+
+    for flags in ["--requests=7", "--requests=9 --permanent"] {
+        site.ctl(&format!("client limit --name=app {flags}"));
+        let in_force = &site.json("client limits")["limits"][0];
+        assert_eq!(in_force["bytes_per_second"], 1_000_000, "{flags}");
+    }
+}
+
+#[test]
 fn a_permanent_limit_needs_a_known_name_and_cannot_lock_out_the_operator() {
     let site = Site::start(1, &[]).with_users(&[]);
     for (client, reason) in [
