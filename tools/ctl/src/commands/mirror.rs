@@ -19,6 +19,7 @@ use leases::Leases;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 use reeve_client::Watch;
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -127,8 +128,15 @@ impl Replicator<'_> {
                 return Err(Failure::error(reason(&update)));
             }
 
+            let max_changes = self.mirror.max_txn_ops.max(1);
             for events in by_revision(&update.events) {
-                for events in events.chunks(self.mirror.max_txn_ops.max(1)) {
+                let mut events = Cow::Borrowed(events);
+                if events.len() > max_changes {
+                    // With the deletes first, no part exceeds a quota that the whole fits.
+                    let is_put = |event: &Event| event.r#type() == EventType::Put;
+                    events.to_mut().sort_by_key(is_put);
+                }
+                for events in events.chunks(max_changes) {
                     watcher.receive_during(self.apply(events)).await?;
                 }
             }

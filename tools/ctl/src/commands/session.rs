@@ -163,6 +163,7 @@ impl<'a> Session<'a> {
     ) -> Result<(RawResponse, Validity), Failure> {
         let mut acquiring = Box::pin(self.queue.acquire(self.lease, value));
         let mut acquired = None;
+        let (mut pause, mut expiry) = (Duration::ZERO, Instant::now());
 
         let failure = loop {
             if let Some(validity) = self.validity()
@@ -171,15 +172,24 @@ impl<'a> Session<'a> {
             {
                 return Ok((response, validity));
             }
+            expiry = self.validity().map_or(expiry, |validity| validity.expiry);
+            let renewal = async {
+                tokio::time::sleep(std::mem::take(&mut pause)).await;
+                self.keeper.renew().await
+            };
             tokio::select! {
                 outcome = &mut acquiring, if acquired.is_none() => match outcome {
                     Ok(Some(response)) => acquired = Some(response),
                     Ok(None) => break self.failure(&LeaseError::NotFound),
                     Err(failure) => break failure,
                 },
-                renewed = self.keeper.renew() => match renewed {
-                    // Nothing relies on the lease yet, and it may outlive the outage.
+                renewed = renewal => match renewed {
+                    // Nothing relies on the lease yet, and it may outlive an outage, or a gap in a permission.
                     Ok(_) | Err(LeaseError::Overdue(_)) => {}
+                    Err(error @ LeaseError::Failed(_)) if Instant::now() < expiry => {
+                        print_stderr(&format!("Warning: {error}; still waiting"));
+                        pause = REFUSAL_PAUSE;
+                    }
                     Err(error) => break self.failure(&error),
                 },
                 _ = self.signals.recv() => break Failure::error("context canceled"),

@@ -208,6 +208,49 @@ fn a_lock_is_renewed_again_after_a_refusal_while_its_command_runs() {
 }
 
 #[test]
+fn a_waiting_lock_and_an_idle_mirror_outlast_a_gap_in_a_permission() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let root = |line: &str| succeeds(command(&server, &format!("--user=root:secret {line}")));
+    for line in [
+        "user add root:secret",
+        "user add job:secret",
+        "role add job --readwrite=app/",
+        "user grant-role job job",
+        "auth enable",
+        "put from/leased 1 --ttl=60",
+    ] {
+        root(line);
+    }
+    let (_holder, gate) = start_with_command(&server, "--user=root:secret lock app/lock");
+    let mut waiter = start(&server, "--user=job:secret lock --ttl=30 app/lock true");
+    let flags = "--user=root:secret --dest-user=job:secret --prefix=from/ --dest-prefix=app/to/";
+    let mirror = start(
+        &server,
+        &format!("make-mirror {} {flags}", server.endpoint()),
+    );
+    let count = || {
+        root("get app/ --prefix --keys-only")
+            .matches("app/")
+            .count()
+    };
+    wait_until("both keys of the lock, and the copy", || count() == 3);
+
+    root("role grant-permission job read app/ --prefix");
+    waiter.wait_for_log("still waiting");
+    mirror.wait_for_log("refused to renew");
+    root("role grant-permission job readwrite app/ --prefix");
+
+    drop(gate);
+    let output = waiter.finish(TIMEOUT);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    root("put from/new 1");
+    wait_until("the second copy", || count() == 2);
+}
+
+#[test]
 fn a_watch_stays_connected_while_its_command_runs() {
     if !has_programs() {
         return;
@@ -261,6 +304,28 @@ fn a_mirror_writes_without_the_read_permission_and_ends_when_its_watch_is_refuse
     server.terminate();
     server.restart();
     assert_fails(&mut mirror, "permission denied");
+}
+
+#[test]
+fn a_split_revision_fits_the_quota_that_the_whole_fits() {
+    if !has_programs() {
+        return;
+    }
+    let server = launch().start();
+    let store = Store::new(&server);
+    store.put("from/old", "1");
+    succeeds(command(&server, "quota set to/ --keys=1"));
+    let flags = "--prefix=from/ --dest-prefix=to/ --max-txn-ops=1 --report-interval=50ms";
+    let mirror = start(
+        &server,
+        &format!("make-mirror {} {flags}", server.endpoint()),
+    );
+    mirror.next_stdout_line(|line| line == "1");
+
+    let changes = [("from/new", Some(("2", 0))), ("from/old", None)];
+    store.write(changes.map(|(key, value)| (key.to_owned(), value)));
+    mirror.next_stdout_line(|line| line == "3");
+    assert_eq!(store.contents(), ["from/new=2", "to/new=2"]);
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! the mirror or the source is gone. It then frees the locks and registrations whose owners can no longer reach the copies.
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::{Failure, describe_status};
+use crate::output::print_stderr;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_api::mvccpb::KeyValue;
@@ -162,7 +163,17 @@ impl<'a> Leases<'a> {
         }
         let client = self.destination.inner();
         let expired = client.retry(async || client.renew_leases(&due).await);
-        let expired = expired.await?;
+        let expired = match expired.await {
+            // Tools change a permission with a revoke and a grant, and the leases outlast such a gap.
+            Err(status) if status.code() == Code::PermissionDenied => {
+                let reason = describe_status(&status);
+                print_stderr(&format!(
+                    "Warning: the destination has refused to renew the leases of the copies: {reason}"
+                ));
+                return Ok(());
+            }
+            expired => expired?,
+        };
 
         let count = self.leases.len();
         self.leases
