@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 /// A longer pause ends a burst. It exceeds the second to which older times are rounded.
 const MAX_PAUSE_MS: u64 = 2000;
 
-/// A revision that changes this many keys is not mixed with others, because it may be the mistake that the reader looks for.
+/// A revision that changes this many keys is not mixed with small ones, because it may be the mistake that the reader looks for.
 pub(super) const MANY_KEYS: u64 = 10;
 
 /// The changes of one or more revisions.
@@ -99,8 +99,8 @@ struct OpenBursts {
     puts: Option<Burst>,
     /// The most revisions between two of the deletes.
     longest_turn: usize,
-    /// Revisions that each put the same large number of keys, and that number. As separate lines, an import would fill the list.
-    batches: Option<(Burst, u64)>,
+    /// Large revisions that only put, or that all put and delete. As separate lines, an import or a move would fill the list.
+    batches: Option<Burst>,
 }
 
 impl OpenBursts {
@@ -136,19 +136,24 @@ impl OpenBursts {
     }
 
     fn add_large(&mut self, change: Burst) -> Vec<Burst> {
-        let keys = change.counts.total();
-        match &mut self.batches {
-            _ if change.counts.deleted > 0 => {
-                let mut ended = self.end();
-                ended.push(change);
-                ended
-            }
-            Some((burst, batch_keys)) if *batch_keys == keys && burst.is_continued_by(&change) => {
-                burst.append(&change);
-                Vec::new()
-            }
-            batches => Vec::from_iter(batches.replace((change, keys)).map(|(burst, _)| burst)),
+        let has_deletes = change.counts.deleted > 0;
+        let has_puts = change.counts.deleted < change.counts.total();
+        if let Some(burst) = &mut self.batches
+            && has_puts
+            && has_deletes == (burst.counts.deleted > 0)
+            && burst.is_continued_by(&change)
+        {
+            burst.append(&change);
+            return Vec::new();
         }
+
+        let mut ended = if has_deletes { self.end() } else { Vec::new() };
+        if has_puts {
+            ended.extend(self.batches.replace(change));
+        } else {
+            ended.push(change);
+        }
+        ended
     }
 
     /// A loop may begin or end with puts. They belong to it if there are no more of them than in its other turns.
@@ -174,7 +179,7 @@ impl OpenBursts {
     fn end(&mut self) -> Vec<Burst> {
         let mut ended = self.end_deletes();
         ended.extend(self.puts.take());
-        ended.extend(self.batches.take().map(|(burst, _)| burst));
+        ended.extend(self.batches.take());
         ended
     }
 }

@@ -22,14 +22,24 @@ pub(super) fn sample<'a>(steps: &[&'a Step], limit: usize) -> Vec<&'a Step> {
         let end = step.key.iter().rposition(|byte| *byte == b'/');
         &step.key[..end.unwrap_or(0)]
     };
+    // Keys such as `app/users/7/config` each have a directory of their own.
+    let shared = steps.iter().fold(usize::MAX, |shared, step| {
+        let pairs = step.key.iter().zip(&steps[0].key).take(shared);
+        pairs.take_while(|(one, other)| one == other).count()
+    });
+    let branch = |step: &'a Step| {
+        let rest = &step.key[shared..];
+        &rest[..rest.iter().position(|byte| *byte == b'/').unwrap_or(0)]
+    };
 
     let by_action = in_turns(steps, limit / 8, Step::action);
     let by_revision = in_turns(steps, limit / 2, |step| {
         (step.action(), large_revision(step))
     });
+    let by_branch = in_turns(steps, limit / 8, branch);
     let by_directory = in_turns(steps, limit, |step| (step.action(), directory(step)));
     let mut chosen = BTreeSet::new();
-    for at in [by_action, by_revision, by_directory].concat() {
+    for at in [by_action, by_revision, by_branch, by_directory].concat() {
         if chosen.len() < limit {
             chosen.insert(at);
         }
@@ -58,4 +68,23 @@ fn in_turns<'a, K: Ord>(
         })
     };
     (0..count).flat_map(turn).take(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_odd_key_is_listed_among_keys_with_their_own_directories() {
+        let many = |kind| (0..150).map(move |number| format!("app/{kind}/{number}/config"));
+        let odd = "app/tokens/ann";
+        let keys = many("services").chain([odd.into()]).chain(many("users"));
+        let steps = Vec::from_iter(keys.map(|key| Step {
+            key: key.into(),
+            ..Step::default()
+        }));
+
+        let shown = sample(&Vec::from_iter(&steps), 50);
+        assert!(shown.iter().any(|step| step.key == odd));
+    }
 }

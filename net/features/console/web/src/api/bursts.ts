@@ -4,7 +4,7 @@ import { formatRevisions } from './revisions';
 /** A longer pause ends a burst. It exceeds the second to which older times are rounded. */
 const MAX_PAUSE_MS = 2000;
 
-/** A revision that changes this many keys is not mixed with others, because it may be the mistake that the reader looks for. */
+/** A revision that changes this many keys is not mixed with small ones, because it may be the mistake that the reader looks for. */
 const MANY_KEYS = 10;
 
 export interface Change {
@@ -38,8 +38,8 @@ function continues(last?: Moment, next?: Moment) {
 
 /**
  * Splits one user's changes. The puts before a delete may have created its keys, and those after it may be its repair, so they
- * stay apart from it. Puts between the deletes of one burst are turns of the same loop. Large revisions share a run only if they are
- * equal batches of puts, because an import would otherwise fill the list.
+ * stay apart from it. Puts between the deletes of one burst are turns of the same loop. Large revisions share a run if they only put,
+ * or if they all put and delete, because an import or a move would otherwise fill the list.
  */
 function split(changes: Change[]): Change[][] {
   const [runs, puts, batches] = [[] as Change[][], [] as Change[], [] as Change[]];
@@ -57,13 +57,14 @@ function split(changes: Change[]): Change[][] {
   };
 
   for (const change of changes) {
-    if (countKeys(change) >= MANY_KEYS && change.deleted) {
-      end();
-      runs.push([change]);
-    } else if (countKeys(change) >= MANY_KEYS) {
-      const last = batches.at(-1);
-      if (last && !(countKeys(last) === countKeys(change) && continues(last, change))) runs.push(batches.splice(0));
-      batches.push(change);
+    if (countKeys(change) >= MANY_KEYS) {
+      const [last, hasPuts] = [batches.at(-1), change.deleted < countKeys(change)];
+      if (!(hasPuts && continues(last, change) && !last?.deleted === !change.deleted)) {
+        if (change.deleted) end();
+        runs.push(batches.splice(0));
+      }
+      if (hasPuts) batches.push(change);
+      else runs.push([change]);
     } else if (!change.deleted) {
       if (puts.length && !continues(puts.at(-1), change)) end();
       puts.push(change);
