@@ -82,6 +82,12 @@ impl LogOrigin {
         self.index != 0 && (self.contents, self.start, self.identity) == (0, 0, 0)
     }
 
+    /// Whether the cluster was founded without data.
+    #[must_use]
+    pub fn started_empty(self) -> bool {
+        self.index == 0
+    }
+
     /// Whether the log's first leader has committed the cluster version. Release 0.3.0 records only the identity.
     #[must_use]
     pub fn has_started(self) -> bool {

@@ -2,7 +2,7 @@
 
 use crate::options::Restore;
 use reeve_datadir::failure::Failure;
-use reeve_engine::jump::{Jump, floor_at};
+use reeve_engine::jump::{Jump, floor_at, lead_over_clock};
 use std::time::UNIX_EPOCH;
 
 /// What a restore does to the backup's revision.
@@ -48,11 +48,16 @@ impl NewRevision {
     /// The lines of the command's output, for a store that is at the revision `restored`.
     pub(crate) fn describe(self, restored: i64) -> String {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let target = Jump::ToFloor(floor_at(i64::try_from(now).unwrap_or(0))).target(restored);
-        let jump = format!(
+        let now = i64::try_from(now).unwrap_or(0);
+        let target = Jump::ToFloor(floor_at(now)).target(restored);
+        let mut jump = format!(
             "the revision jumps to about {target} when the cluster starts, and earlier ones then count as compacted; to keep the \
              revision and the history, use --bump-revision=0\n"
         );
+        if lead_over_clock(restored, now).is_some() {
+            jump += "the revision is ahead of the clock, so every restore of this backup jumps to the same one; correct the clock, or \
+                     pass a larger amount to --bump-revision-exactly at each restore\n";
+        }
 
         match self {
             NewRevision::Jumped => jump,

@@ -27,7 +27,7 @@ pub(crate) fn finding(cluster: &ClusterState) -> Option<Finding> {
         ),
         advice: phrase!(
             "correct-clock-or-bump",
-            "Correct the clock. If it is right, raise the revision by a larger exact amount at each recovery."
+            "Correct the clock. If it is right, pass a larger amount to --bump-revision-exactly or --force-new-cluster-bump-exactly at each recovery."
         ),
     })
 }

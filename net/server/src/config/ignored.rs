@@ -50,7 +50,7 @@ pub enum Refusal {
     #[error(
         "{ignored} holds a member's data, but the member would start with an empty store in {used}: {name} would be ignored because \
          {cause}. Set data-dir to the directory with the data, or move the data away. If it is in an anonymous volume that you no \
-         longer need, run `docker compose up --renew-anon-volumes`"
+         longer need, run `docker compose up --renew-anon-volumes --no-deps SERVICE`"
     )]
     Data {
         name: String,

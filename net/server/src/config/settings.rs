@@ -360,7 +360,7 @@ group! {
         "force-new-cluster" = "false" => force_new_cluster: bool;
 
         /// When --force-new-cluster takes effect, a positive amount makes the revision jump past all that clients can have seen,
-        /// and 0 keeps the revision and the history. By default, the revision jumps if other voters are removed.
+        /// and 0 keeps the revision and the history. By default, it jumps if other voters are removed, or on a copy of the files.
         "force-new-cluster-bump-amount" = "" => bump_amount: Option<u64>, value::bump_amount;
 
         /// When --force-new-cluster takes effect, raise the revision by exactly this amount, at most 10^15, instead of the jump.

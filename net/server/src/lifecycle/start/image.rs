@@ -28,7 +28,7 @@ const USUAL_PLACES: [&str; 6] = [
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{found} holds a member's data, but {used} does not: set the data directory to {found}, or move the data away. If it is in an \
-     anonymous volume that you no longer need, run `docker compose up --renew-anon-volumes`",
+     anonymous volume that you no longer need, run `docker compose up --renew-anon-volumes --no-deps SERVICE`",
     found = .0.display(),
     used = .1.display()
 )]

@@ -14,9 +14,16 @@ pub(crate) enum DataLoss {
     #[error(
         "this member has already been bootstrapped, as member {witness:x} reports, but has lost that data and founded an empty \
          cluster from its flags. Its files are kept. To rejoin, move its data directory and any --wal-dir away, list the other \
-         members in --initial-cluster, and run `reeve rebuild`. To keep the new cluster instead, stop the members of the old one"
+         members in --initial-cluster, and run `reeve rebuild`; if they have no quorum, start one of them with \
+         --force-new-cluster first. To keep the new cluster instead, stop the members of the old one"
     )]
     Refounded { witness: MemberId },
+    #[error(
+        "member {witness:x} of a running cluster expects a member with data at this peer URL, so this member does not serve the empty \
+         cluster that it has founded from its flags. To join that cluster, move the data directory and any --wal-dir away, list its \
+         members in --initial-cluster, and run `reeve rebuild`. To found a new cluster here, first remove this URL from the other one"
+    )]
+    Expected { witness: MemberId },
     #[error(
         "the leader {leader:x} lacks entry {index}, which this member has committed. Another member has probably lost its data, or \
          was started from an older copy. This member may have the only copy of acknowledged writes, so it does not repair itself. \

@@ -181,6 +181,9 @@ async fn handshake(
     // Nothing about the cluster is revealed or changed before the proof.
     let proven = proof::demand(&links.options.credentials, stream).await;
     let received = proven.and(received);
+    let dialer = (received.as_ref().ok()).map(|received| received.hello.from.member);
+    let note_refusal = || dialer.inspect(|id| links.options.foreign.note_refused_dial(*id));
+
     // The origin comes before the membership, or a foreign member could convince the dialer that it has been removed.
     if let Ok(ReceivedHello { hello, origin, .. }) = &received
         && hello.from.cluster == links.local.cluster
@@ -189,6 +192,7 @@ async fn handshake(
         if mismatch.is_permanent() {
             links.note_foreign(hello.from.member);
         }
+        note_refusal();
         links.log_rejection(mismatch.to_string());
         // The dialer finds the same conflict in this response.
         let response = Welcome {
@@ -221,6 +225,7 @@ async fn handshake(
             Some(Accepted::Forward(Box::new(link)))
         }
         Err(refusal) => {
+            note_refusal();
             links.log_rejection(refusal.to_string());
             reject(stream, &refusal).await;
             None

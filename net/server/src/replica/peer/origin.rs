@@ -170,6 +170,8 @@ pub(crate) struct ForeignPeers(Arc<Mutex<State>>);
 struct State {
     voters: Vec<MemberId>,
     refused_at: BTreeMap<MemberId, Instant>,
+    /// The last process of any cluster whose dial this member has refused.
+    refused_dialer: Option<MemberId>,
 }
 
 impl ForeignPeers {
@@ -191,6 +193,15 @@ impl ForeignPeers {
 
     pub(super) fn remove(&self, peer: MemberId) {
         self.state().refused_at.remove(&peer);
+    }
+
+    pub(super) fn note_refused_dial(&self, dialer: MemberId) {
+        self.state().refused_dialer = Some(dialer);
+    }
+
+    /// A peer that has the peer port's credentials, and expects another member at this address.
+    pub(crate) fn refused_dialer(&self) -> Option<MemberId> {
+        self.state().refused_dialer
     }
 
     pub(crate) fn contains(&self, peer: MemberId) -> bool {

@@ -73,6 +73,17 @@ pub(super) fn judge(encounter: Encounter) -> Result<(), OriginMismatch> {
         }
     }
 
+    // A founder that has lost its disk must not outvote the members that have its data.
+    let has_lost_log = |own: StatedOrigin| {
+        own.has(RECIPIENT_HAS_STARTED)
+            && !peer.has(RECIPIENT_HAS_STARTED)
+            && peer.log.started_empty()
+            && own.log.conflicts_with(peer.log)
+    };
+    if detects_loss && own.is_some_and(has_lost_log) {
+        return Err(OriginMismatch::Emptied(Side::Peer));
+    }
+
     // The seed serves as the only voter, so a vote for a restored peer would create a second cluster.
     if standing == Standing::AwaitingMigration && peer.has(SENDER_NEVER_RAN) {
         return Err(OriginMismatch::NotMigrated);
@@ -204,11 +215,11 @@ mod tests {
     #[test]
     fn only_a_founder_stops_for_a_log_in_which_it_has_run_before() {
         let old = (Founder, founded(5, STARTED));
-        assert_verdicts((Founder, founded(6, 0)), old, [Stops, Foreign]);
+        assert_verdicts((Founder, founded(6, 0)), old, [Stops, Waits]);
         assert_verdicts(
             (Founder, founded(6, 0)),
             restored(5, STARTED),
-            [Stops, Foreign],
+            [Stops, Waits],
         );
 
         // A member was added in this founder's absence.
@@ -220,7 +231,7 @@ mod tests {
             (Founder, founded(5, 0)),
             [Foreign; 2],
         );
-        assert_verdicts((Established, founded(6, 0)), old, [Foreign; 2]);
+        assert_verdicts((Established, founded(6, 0)), old, [Foreign, Waits]);
         assert_verdicts(restored(6, 0), old, [Foreign; 2]);
     }
 

@@ -3,7 +3,7 @@
 //! A refusal is an empty file, which needs no data block on a full disk. It has the file name of a spent flag.
 //! A removal names the member, unless the disk was full or release 0.6.0 recorded it.
 
-use crate::lifecycle::bootstrap::copied::has_origin;
+use crate::lifecycle::bootstrap::copied::{has_origin, is_copy};
 use reeve_datadir::failure::Failure;
 use reeve_datadir::files;
 use reeve_datadir::names::{FORCED, REMOVED};
@@ -28,6 +28,8 @@ pub(crate) enum Flag {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Markers {
     pub(crate) flag: Flag,
+    /// The files have run elsewhere, and never here.
+    pub(crate) is_copy: bool,
     is_removed: bool,
 }
 
@@ -49,7 +51,11 @@ impl Markers {
 
         let removal = directory.join(REMOVED);
         let is_removed = removal.try_exists().map_err(files::at(&removal))?;
-        Ok(Markers { flag, is_removed })
+        Ok(Markers {
+            flag,
+            is_copy: is_copy(directory),
+            is_removed,
+        })
     }
 
     /// Members that another one has removed by force still list each other, and would form a second cluster while it is down.

@@ -128,14 +128,16 @@ fn decide(
     match markers.flag {
         Flag::Unset => Ok(Start::Serve),
         Flag::Refused => Err(Refusal::RefusedEarlier.into()),
-        Flag::Spent => Ok(decide_spent(&survey()?)),
+        Flag::Spent => Ok(decide_spent(&survey()?, markers.is_copy)),
         Flag::Unspent => Ok(decide_unspent(&survey()?)?),
     }
 }
 
 /// Two-member Pacemaker setups pass the flag at every failover. A voter's only peer cannot have acknowledged anything without it.
-fn decide_spent(survey: &Survey) -> Start {
+/// A single member on a copy was not forced before, whatever marker came with the copy or was left next to it.
+fn decide_spent(survey: &Survey, is_copy: bool) -> Start {
     match (survey.role, &survey.peers[..]) {
+        (_, []) if is_copy => Start::Force,
         (Role::Voter, [(_, Answer::Silent)]) => Start::Force,
         _ => Start::IgnoreFlag,
     }

@@ -4,7 +4,7 @@
 //! before (see `peer::standing`), so it waits for one before it serves. A marker file carries that wait across restarts.
 
 use super::Member;
-use crate::replica::peer::REDIAL_PERIOD;
+use crate::replica::peer::{DataLoss, REDIAL_PERIOD};
 use crate::replica::storage::FatalError;
 use crate::runtime::log::DisplayValue;
 use crate::runtime::planted::{Bug, is_planted};
@@ -38,6 +38,12 @@ impl Member {
         reactor::sleep(REDIAL_PERIOD).await;
         if let Some(error) = self.published.fatal_error() {
             return Err(error);
+        }
+        // After a restore or a change of its URL, the flags give other IDs, so the peer cannot recognize this member.
+        let is_alone = self.bootstrap.founders.len() == 1;
+        if let Some(witness) = self.published.foreign.refused_dialer().filter(|_| is_alone) {
+            let loss = DataLoss::Expected { witness };
+            return Err(FatalError::NeedsRepair(loss.to_string()));
         }
 
         warn_of(files::remove(&self.directory().join(UNCONFIRMED)));

@@ -23,7 +23,7 @@ pub(super) async fn report(handle: &SequencerHandle, start: StartKind) {
             "the revision is ahead of the clock, so two recoveries from the same backup would issue the same revisions",
             "revision" => state.revision,
             "ahead-by" => lead,
-            "what-to-do" => "correct the clock; if it is right, raise the revision by a larger exact amount at each recovery",
+            "what-to-do" => "correct the clock; if it is right, pass a larger amount to --bump-revision-exactly or --force-new-cluster-bump-exactly at each recovery",
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Members that start on a copy of their files, or on a part of them.
 
-use crate::forced::force_with_jump;
+use crate::forced::{FORCE, force_with_jump};
 use reeve_api::etcdserverpb::{self as pb, watch_methods};
 use reeve_server_sim::{Member, Script};
 
@@ -26,6 +26,22 @@ fn a_forced_copy_of_a_single_member_jumps() {
         let (kept, _) = roll_back(&m1).await;
         force_with_jump(&cluster, &m1, kept).await;
         assert_eq!(m1.count().await, 1);
+    });
+}
+
+#[test]
+fn a_copy_from_a_forced_start_is_forced_again() {
+    Script::new().run(async |cluster, [m1]| {
+        let kept = m1.write("kept").await;
+        m1.stop().await;
+        m1.add_flag(FORCE).restart().await;
+        m1.stop().await;
+        let older = m1.copy_files();
+
+        m1.remove_flag(FORCE).restart().await;
+        m1.write("lost").await;
+        m1.stop().await;
+        force_with_jump(&cluster, m1.replace_files(&older), kept).await;
     });
 }
 

@@ -28,6 +28,36 @@ fn the_founder_of_a_grown_cluster_serves_no_empty_store() {
     });
 }
 
+#[test]
+fn a_founder_whose_flags_give_other_ids_serves_no_empty_store() {
+    Script::new().run(async |_, [founder]| {
+        grow(&founder).await;
+        founder.wipe().add_flag("--initial-cluster-token=earlier");
+        founder.start().needs_repair("expects a member").await;
+        assert!(!founder.has_logged(&[READY]));
+    });
+}
+
+#[test]
+fn the_learner_of_a_wiped_founder_keeps_running() {
+    Script::new().run(async |_, [founder]| {
+        founder.write("key").await;
+        let learner = founder.add_member(true).await;
+        learner.restart().await;
+
+        founder.wipe();
+        sleep(10 * SECOND).await;
+        stops_before_it_serves(&founder).await;
+        sleep(10 * SECOND).await;
+        stops_before_it_serves(&founder).await;
+
+        learner.stop().await;
+        learner.add_flag("--force-new-cluster-bump-amount=0");
+        learner.add_flag("--force-new-cluster").restart().await;
+        assert_eq!(learner.count().await, 1);
+    });
+}
+
 /// It has forgotten its votes and the entries that it acknowledged.
 #[test]
 fn a_member_that_lost_its_data_returns_only_with_a_new_id() {
