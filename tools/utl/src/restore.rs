@@ -10,7 +10,7 @@ use crate::options::{Restore, single_argument};
 use crate::page_file;
 use crate::point_in_time;
 use crate::snapshot_file::SnapshotFile;
-use reeve_api::settingspb::{ClusterSettings, Retention};
+use reeve_api::settingspb::{ClusterSettings, Retention, Switch};
 use reeve_client::settings::summary;
 use reeve_datadir::NewDirectory;
 use reeve_datadir::failure::Failure;
@@ -241,21 +241,16 @@ fn restore_settings(
     let saved = settings::read(file)?;
     let none = ClusterSettings::default();
 
-    let dropped = if drops_settings {
-        saved.clone()
-    } else if is_drill {
-        // A drill exists to be inspected, and a retention would discard its history as it ages.
-        ClusterSettings {
-            retention: saved
-                .retention
-                .filter(|retention| *retention != Retention::default()),
-            compact_by_space: saved.compact_by_space.filter(|switch| switch.is_on),
-            ..none.clone()
-        }
+    let (mut kept, dropped) = if drops_settings {
+        (none.clone(), saved)
     } else {
-        none.clone()
+        (saved, none.clone())
     };
-    let kept = saved.change(&dropped, &none);
+    if is_drill {
+        // A drill exists to be inspected. These stay set, because they may override flags that compact more.
+        kept.retention = kept.retention.map(|_| Retention::default());
+        kept.compact_by_space = kept.compact_by_space.map(|_| Switch::default());
+    }
     settings::write(store, &kept)?;
 
     let lines = [

@@ -156,6 +156,32 @@ fn the_ledger_predicts_what_a_compaction_frees_with_or_without_a_survey() {
 }
 
 #[test]
+fn the_tombstones_at_the_compacted_revision_are_measured_also_after_a_restart() {
+    let mut member = Member::new();
+    member.put_all("a", 20_000, |_| (1, 1));
+    member.delete_all("a");
+    let deleted = member.applier.state().revision;
+    member.compact_and_sweep(deleted);
+    let measured = [false, true].map(|restarts| {
+        if restarts {
+            member.restart();
+        }
+        member.finish_ledger_work();
+        member.applier.ledger().tombstone_bytes()
+    });
+
+    member.put_all("b", 1, |_| (1, 1));
+    let freed = member.compact_and_sweep(deleted + 1);
+    member.finish_ledger_work();
+    assert_eq!(member.applier.ledger().tombstone_bytes(), 0);
+    assert_eq!(measured[0], measured[1]);
+    assert!(
+        measured[0].abs_diff(freed) < freed / 3,
+        "{measured:?}, {freed}"
+    );
+}
+
+#[test]
 fn new_keys_are_not_history() {
     let mut member = Member::new();
     member.put_all("a", 10_000, |_| (100, 100));

@@ -16,6 +16,7 @@
 mod spans;
 mod survey;
 mod tally;
+mod tombstones;
 
 #[cfg(test)]
 mod ledger_test;
@@ -29,6 +30,7 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, RowReader, Step, Writer, put_varint};
 use survey::Survey;
 use tally::Tally;
+use tombstones::Tombstones;
 
 const KEY: &[u8] = b"history";
 const FORMAT: &[u8] = &[1];
@@ -42,6 +44,7 @@ pub struct HistoryLedger {
     /// Measures the revisions before `recent`, if there are any.
     survey: Option<Survey>,
     recent: HistorySizes,
+    tombstones: Tombstones,
     reclaimable_bytes: u64,
     total_bytes: u64,
     unsaved_bytes: u64,
@@ -62,6 +65,7 @@ impl HistoryLedger {
         let mut ledger = HistoryLedger {
             survey: Some(Survey::new(sizes, state.revision)),
             recent: HistorySizes::after(state.revision),
+            tombstones: Tombstones::default(),
             reclaimable_bytes,
             total_bytes: 0,
             unsaved_bytes: 0,
@@ -88,6 +92,22 @@ impl HistoryLedger {
             self.reclaimable_bytes += survey.compact(compacted);
         }
         self.reclaimable_bytes += self.recent.compact(compacted);
+        if compacted > self.tombstones.revision {
+            self.reclaimable_bytes += self.tombstones.bytes();
+            self.tombstones = Tombstones::at(compacted);
+        }
+    }
+
+    /// The bytes of the tombstones at the compacted revision, as far as they have been measured. No compaction can free them yet.
+    #[must_use]
+    pub fn tombstone_bytes(&self) -> u64 {
+        self.tombstones.bytes()
+    }
+
+    /// Whether the figures may still change without a write.
+    #[must_use]
+    pub fn is_measuring(&self) -> bool {
+        self.survey.is_some() || !self.tombstones.is_measured()
     }
 
     /// The bytes that compacting the current revision would free, as far as they have been measured.
@@ -138,7 +158,7 @@ impl HistoryLedger {
     /// Whether [`Self::step`] has work.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.survey.is_some() || self.unsaved_bytes >= SAVE_INTERVAL_BYTES
+        self.is_measuring() || self.unsaved_bytes >= SAVE_INTERVAL_BYTES
     }
 
     /// Saves the ledger if that is due, and runs one slice of the survey. Call it only between commands.
@@ -152,6 +172,7 @@ impl HistoryLedger {
             self.save(store)?;
         }
 
+        self.tombstones.step(store, budget)?;
         if let Some(survey) = &mut self.survey {
             let outcome = survey.step(store, budget);
             self.unsaved_bytes += survey.take_scanned_bytes();

@@ -44,7 +44,7 @@ impl Tally {
         let row = CHANGE_BYTES + key;
         Tally {
             written: row,
-            replaced: 2 * row + previous + index_bytes(key),
+            replaced: row + previous + tombstone_bytes(key),
             growth: 0,
         }
     }
@@ -69,6 +69,11 @@ impl std::ops::AddAssign for Tally {
         self.replaced += other.replaced;
         self.growth += other.growth;
     }
+}
+
+/// The row of a delete, and that of its key.
+pub(super) fn tombstone_bytes(key: u64) -> u64 {
+    CHANGE_BYTES + key + index_bytes(key)
 }
 
 pub(super) fn index_bytes(key: u64) -> u64 {

@@ -155,9 +155,15 @@ fn a_setting_asks_only_if_it_would_discard_history_at_once() {
         );
     }
     assert!(try_put(&store, 0).is_err());
+    assert_contains(&fails(setting(&server, &["set", QUOTA, "16"])), &["--yes"]);
 
     succeeds(setting(&server, &["set", BY_SPACE, "true", "--yes"]));
     wait_until("the store recovers", || try_put(&store, 0).is_ok());
+
+    // The shorter retention would discard that history too, at its next compaction.
+    succeeds(setting(&server, &["set", RETENTION, "2revisions", "--yes"]));
+    (0..20).for_each(|_| _ = store.put("key", ""));
+    succeeds(setting(&server, &["set", RETENTION, "3revisions"]));
 }
 
 #[test]
@@ -217,7 +223,11 @@ fn a_restore_has_the_settings_of_its_moment_unless_they_are_dropped() {
             &both[..],
             "restored settings: quota-backend-bytes=8GiB, auto",
         ),
-        (&["--drill"], &both[..1], "dropped settings: auto"),
+        (
+            &["--drill"],
+            &[both[0], "auto-compaction-retention=off"],
+            "retention=off",
+        ),
         (&["--drop-settings"], &[], "dropped settings: quota"),
         (&[&*before], &[], ""),
     ] {

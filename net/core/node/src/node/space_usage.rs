@@ -23,7 +23,7 @@ pub(super) struct Shares {
 
 impl Shares {
     pub(super) fn of(storage: &Storage) -> Self {
-        let (used, ledger) = (counted_bytes(storage.store.used_bytes()), storage.ledger());
+        let (used, ledger) = (counted_bytes(storage.reported_bytes()), storage.ledger());
         let history = ledger.history_bytes().min(used);
         let reclaimable = ledger.reclaimable_bytes().min(used - history);
         Shares {

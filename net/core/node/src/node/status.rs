@@ -30,7 +30,7 @@ pub struct Status {
     pub local_reads_valid: bool,
     /// Bytes of the page file that are in use or were freed. Preallocated space that was never used is not counted.
     pub file_bytes: u64,
-    /// Bytes of the page file that are in use.
+    /// Bytes of the page file that are in use, except for the tombstones at the compacted revision.
     pub used_bytes: u64,
     /// Whether the disk is full, so that requests that grow the store must be rejected.
     pub no_space: bool,
@@ -56,7 +56,7 @@ impl<D: Disk> Node<D> {
             // Every acknowledged write was published before its response.
             local_reads_valid: self.raft.local_reads_valid(),
             file_bytes: self.storage.store.occupied_bytes(),
-            used_bytes: self.storage.store.used_bytes(),
+            used_bytes: self.storage.reported_bytes(),
             no_space: self.storage.is_disk_full(),
             waits_for_space: self.admission.waits_for_space(),
             learner: self.members().is_learner(self.options.member_id),

@@ -44,6 +44,11 @@ impl Storage {
         self.pipeline.applier().ledger()
     }
 
+    /// The bytes in use as the quota and the reports count them: without those that no compaction can free before the next write.
+    pub(super) fn reported_bytes(&self) -> u64 {
+        (self.store.used_bytes()).saturating_sub(self.ledger().tombstone_bytes())
+    }
+
     /// Whether the applied index is below the last index that the WAL had at startup.
     pub(super) fn is_replaying(&self) -> bool {
         self.state().applied_index < self.recovered_index

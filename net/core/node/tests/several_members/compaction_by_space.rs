@@ -314,6 +314,35 @@ fn current_keys_fill_the_store_until_some_are_deleted() {
 }
 
 #[test]
+fn the_tombstones_of_a_large_delete_do_not_keep_the_store_full() {
+    let tiny_keys = Load {
+        keys: u64::MAX,
+        value_bytes: 1,
+        clients: 400,
+    };
+    for is_by_space in [true, false] {
+        let mut host = Host::start(1, |_| {});
+        host.quotas.insert(1, 1 << 20);
+        host.enabled.retain(|_| is_by_space);
+        host.write_until_rejected(tiny_keys);
+
+        let delete = Body::DeleteRange(DeleteRange {
+            key: b"key 00000000",
+            range_end: b"key 00005000",
+            ..DeleteRange::default()
+        });
+        host.cluster.propose(1, &delete);
+        (0..100).for_each(|_| host.step());
+        if !is_by_space {
+            let (revision, physical) = (host.node(1).state().revision, true);
+            (host.cluster).propose(1, &Body::Compact(Compact { revision, physical }));
+            (0..100).for_each(|_| host.step());
+        }
+        host.write_without_rejections(tiny_keys, 2000, |_| {});
+    }
+}
+
+#[test]
 fn it_works_next_to_a_retention_and_the_compactions_of_a_client() {
     let mut host = Host::start(3, |cluster| {
         cluster.auto_compaction = Some(AutoCompaction::Periodic(Duration::from_secs(20)));

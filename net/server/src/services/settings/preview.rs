@@ -20,7 +20,8 @@ pub(super) fn consequences(published: &Published, change: ChangeRequest) -> Cons
     // A rule that stays as it is would have compacted anyway.
     let by_space = space_limit(&new).and_then(|quota| revision_to_fit(&space, quota));
     let changed_space = by_space.filter(|_| space_limit(&new) != space_limit(old));
-    let retention = new.retention.filter(|_| new.retention != old.retention);
+    let retention =
+        (new.retention).filter(|new| !old.retention.is_some_and(|old| is_longer(*new, old)));
     let expired = retention.and_then(|retention| last_expired(published, &space, retention));
     // Revision 1 is the empty store.
     let target = changed_space
@@ -36,12 +37,19 @@ pub(super) fn consequences(published: &Published, change: ChangeRequest) -> Cons
             .max(by_space)
             .map_or(0, |revision| space.freed_by(revision)),
     );
+    let is_lower = quota < published.quota_bytes();
     Consequences {
-        stops_writes: (1..=kept).contains(&quota) && !published.is_out_of_space(),
+        stops_writes: (1..=kept).contains(&quota) && (is_lower || !published.is_out_of_space()),
         compacts_to: target.unwrap_or(0),
         discarded_bytes: target.map_or(0, |revision| space.freed_by(revision)),
         used_bytes,
     }
+}
+
+/// Whether `new` keeps at least what a retention of the same kind did.
+fn is_longer(new: Retention, old: Retention) -> bool {
+    (1..=new.milliseconds).contains(&old.milliseconds)
+        || (1..=new.revisions).contains(&old.revisions)
 }
 
 /// The quota within which compaction by space keeps the store, if it is on.

@@ -90,7 +90,7 @@ impl BySpace {
     }
 
     fn is_holding_writes(&self, storage: &Storage) -> bool {
-        self.can_make_room() && counted_bytes(storage.store.used_bytes()) >= self.quota
+        self.can_make_room() && counted_bytes(storage.reported_bytes()) >= self.quota
     }
 
     /// Whether a client's command has to wait for room. If so, a later turn asks the host to propose it again.
@@ -119,7 +119,7 @@ impl BySpace {
         }
 
         // Committed entries do not stop at the quota, so a full store needs the slowest pace, and 0 would mean no quota.
-        let used = counted_bytes(storage.store.used_bytes());
+        let used = counted_bytes(storage.reported_bytes());
         let free = self.quota.saturating_sub(used);
         (storage.sweep_debt).set_free_quota(free.max(self.can_make_room().into()));
     }
@@ -144,7 +144,7 @@ impl BySpace {
         let (shares, history) = (Shares::of(storage), storage.ledger().complete());
         let target = history.and_then(|history| target(history, shares, self.quota, eighths));
 
-        let may_free = target.is_some() || history.is_none() || is_sweeping;
+        let may_free = target.is_some() || storage.ledger().is_measuring() || is_sweeping;
         self.is_exhausted = shares.current + shares.history >= self.quota && !may_free;
 
         let compacted = storage.state().compacted;

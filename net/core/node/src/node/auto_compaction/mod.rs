@@ -63,8 +63,7 @@ impl AutoCompactor {
 
     pub(super) fn set_retention(&mut self, retention: Option<AutoCompaction>) {
         if retention != self.schedule.as_ref().map(Schedule::retention) {
-            let is_startup = self.applied_term.is_none();
-            self.schedule = retention.map(|retention| Schedule::new(retention, is_startup));
+            self.schedule = retention.map(Schedule::new);
         }
     }
 

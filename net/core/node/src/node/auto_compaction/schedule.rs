@@ -39,14 +39,11 @@ fn milliseconds(time: Duration) -> u64 {
 }
 
 impl Schedule {
-    /// The first compaction is due at once. Only at startup, revision mode waits for one interval, as in etcd.
-    pub(super) fn new(retention: AutoCompaction, is_startup: bool) -> Self {
+    /// The first compaction is due at once, or a member that restarts often would never compact.
+    pub(super) fn new(retention: AutoCompaction) -> Self {
         Schedule {
             retention,
-            next_check_ms: match retention {
-                AutoCompaction::Revision(_) if is_startup => REVISION_INTERVAL_MS,
-                _ => 0,
-            },
+            next_check_ms: 0,
             pending: None,
         }
     }
@@ -149,7 +146,7 @@ mod tests {
     /// Simulates one revision per minute, starting at 1. The member leads from the minute `elected` on. Returns the minute and
     /// revision of each compaction.
     fn compactions(retention: AutoCompaction, minutes: u64, elected: u64) -> Vec<(u64, i64)> {
-        let (mut schedule, mut ages) = (Schedule::new(retention, true), RevisionAges::default());
+        let (mut schedule, mut ages) = (Schedule::new(retention), RevisionAges::default());
         let (mut state, mut all) = (State::default(), Vec::new());
         for second in 0..=minutes * 60 {
             let (minute, now_ms) = (second / 60, second * 1000);
@@ -195,11 +192,12 @@ mod tests {
         let kept = compactions(AutoCompaction::Revision(7), 21, 0);
         assert_eq!(kept, [(10, 4), (15, 9), (20, 14)]);
         assert_eq!(compactions(AutoCompaction::Revision(1000), 60, 0), []);
+        assert_eq!(compactions(AutoCompaction::Revision(0), 1, 0), [(0, 1)]);
     }
 
     #[test]
     fn a_compacted_revision_is_not_compacted_again() {
-        let mut schedule = Schedule::new(AutoCompaction::Revision(0), false);
+        let mut schedule = Schedule::new(AutoCompaction::Revision(0));
         let mut at = |now_ms, revision, compacted| {
             let state = State {
                 revision,
