@@ -12,7 +12,7 @@ pub(crate) use certificates::own as own_certificates;
 pub(crate) use http::Http;
 pub(crate) use reeve_doctor::metrics::value as metric;
 pub(crate) use space::space;
-pub(crate) use survey::read_pages;
+pub(crate) use survey::{read_metrics_by_grpc, read_pages};
 
 use crate::client::{Client, login_failure};
 use crate::colour::{Colour, Paint};

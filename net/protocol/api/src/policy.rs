@@ -176,6 +176,7 @@ pub const POLICIES: &[Policy] = &[
 
     row(space::SCAN,                  Request, WithRequest, Any,    None,               None, &[]),
     row(space::OVERTAKEN,             Root,    NotOutdated, Any,    None,               None, &[]),
+    row(space::METRICS,               Root,    NotOutdated, Any,    None,               None, &[]),
 
     // Entries contain password hashes.
     row(journal::READ,                Root,    Confirmed,   Voters, None,               None, &[]),

@@ -92,7 +92,7 @@ pub(crate) fn serve(
     cluster::register(&mut router, cluster);
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);
-    space::register(&mut router, handle);
+    space::register(&mut router, handle, cluster.options());
     health::register(&mut router, handle);
     require_authorization(&mut router, handle);
     clients::admit_requests(&mut router, clients);

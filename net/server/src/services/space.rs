@@ -1,10 +1,12 @@
 //! The Space service, which `reevectl du` and `reevectl doctor` use.
 
+use super::cluster::ClusterOptions;
+use super::readings;
 use crate::metrics;
 use crate::protocols::grpc::{Code, RequestContext, Router, Status};
 use crate::replica::pager::PagerLane;
 use crate::replica::sequencer::SequencerHandle;
-use crate::runtime::reactor::yield_to_requests;
+use crate::runtime::reactor::{spawn_blocking, yield_to_requests};
 use bytes::Bytes;
 use reeve_api::spacepb::{self as pb, space_methods};
 use reeve_engine::auth::Need;
@@ -21,7 +23,21 @@ const CHANGES_PER_SLICE: u32 = 512;
 const PART_DURATION: Duration = Duration::from_millis(200);
 const PART_BYTES: usize = 256 << 10;
 
-pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+pub(super) fn register(
+    router: &mut Router,
+    handle: &Rc<SequencerHandle>,
+    options: &ClusterOptions,
+) {
+    let (source, options) = (Rc::clone(handle), options.clone());
+    router.unary_message(space_methods::METRICS, move |_, _: pb::MetricsRequest| {
+        let (handle, options) = (Rc::clone(&source), options.clone());
+        async move {
+            let readings = readings::collect(&handle, &options).await;
+            let text = spawn_blocking(move || metrics::expose(readings)).await;
+            Ok(pb::MetricsResponse { text })
+        }
+    });
+
     let handle = Rc::clone(handle);
     router.unary_message(space_methods::SCAN, move |context, request| {
         scan(Rc::clone(&handle), context, request)

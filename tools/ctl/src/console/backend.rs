@@ -10,6 +10,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
+use reeve_api::LIMIT_REFUSAL;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_cli::client;
 use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, MemberReply};
@@ -167,6 +168,9 @@ impl Caller {
         if member.status.is_ok() {
             let http = doctor::Http::new(&self.cluster.globals, &member.endpoint);
             doctor::read_pages(http, &["metrics"], &mut member).await;
+            if let Ok(client) = self.client(std::slice::from_ref(&member.endpoint)) {
+                doctor::read_metrics_by_grpc(&client, &mut member).await;
+            }
         }
         member
     }
@@ -220,12 +224,16 @@ impl Backend for Caller {
         if method != kv_methods::RANGE {
             return client.call(method, &request).await.map_err(api_error);
         }
-        match timeout(
-            READ_TIMEOUT,
-            client.call_with_retry(method, &request, MAX_PAGE_BYTES),
-        )
-        .await
-        {
+        // The page names a limit as the cause, so its refusal is final.
+        let attempt = async || {
+            let call = client.call_with_size_limit(method, &request, MAX_PAGE_BYTES);
+            match call.await {
+                Err(status) if status.message().starts_with(LIMIT_REFUSAL) => Ok(Err(status)),
+                response => response.map(Ok),
+            }
+        };
+        let outcome = timeout(READ_TIMEOUT, client.retry(attempt)).await;
+        match outcome.map(Result::flatten) {
             // `OutOfRange` means that the response exceeded the size limit, unless it comes from the server, which uses that code
             // for compacted and future revisions.
             Ok(Err(status))

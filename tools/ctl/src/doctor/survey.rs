@@ -7,6 +7,8 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::go_text::readable;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
+use reeve_api::spacepb::{MetricsRequest, MetricsResponse, space_methods};
+use reeve_cli::client;
 use reeve_doctor::{ClusterState, Member};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -100,8 +102,26 @@ async fn query_member(
     if observed.status.is_ok() {
         let http = Http::new(&context.globals, &observed.endpoint);
         read_pages(http, pages, &mut observed).await;
+        let endpoint = [observed.endpoint.clone()];
+        if observed.metrics().is_none()
+            && let Ok(client) = Client::for_member(&context.globals, &endpoint).await
+        {
+            read_metrics_by_grpc(client.inner(), &mut observed).await;
+        }
     }
     observed
+}
+
+/// With `--listen-client-http-urls`, the advertised URL serves only gRPC. If this fails too, the error of HTTP stays.
+pub(crate) async fn read_metrics_by_grpc(client: &client::Client, member: &mut Member) {
+    let mut pages = member.http_responses.iter_mut();
+    if let Some((_, page @ Err(_))) = pages.find(|(name, _)| *name == "metrics")
+        && let Ok(MetricsResponse { text }) = client
+            .call_decoded(space_methods::METRICS, &MetricsRequest {})
+            .await
+    {
+        *page = Ok(text);
+    }
 }
 
 /// Reads a member's certificates, its clock and the named HTTP endpoints.

@@ -324,3 +324,15 @@ fn doctor_names_a_watcher_that_a_compaction_has_overtaken() {
         &["canceled the watcher of 127.0.0.1:", "on `events`"],
     );
 }
+
+#[test]
+fn a_member_with_a_separate_http_port_reports_its_space() {
+    let port = reeve_testing::ports::free();
+    let server = start(&[&format!(
+        "--listen-client-http-urls=http://127.0.0.1:{port}"
+    )]);
+    assert!(!server.ctl("space").contains("Warning"));
+    await_doctor(&server, &["No problems found"]);
+    let report = json(&server, "space");
+    assert!(report["members"][0]["current_bytes"].is_u64(), "{report}");
+}

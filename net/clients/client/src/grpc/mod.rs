@@ -244,7 +244,11 @@ impl Client {
         .await
     }
 
-    async fn call_with_size_limit(
+    /// One attempt of [`Client::call_with_retry`].
+    ///
+    /// # Errors
+    /// See [`Client::call`].
+    pub async fn call_with_size_limit(
         &self,
         path: &'static str,
         request: &impl Message,

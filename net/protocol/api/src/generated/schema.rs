@@ -1067,6 +1067,13 @@ pub static GRPC_HEALTH_V1_HEALTHLISTRESPONSE_STATUSESENTRY: Message = Message { 
 pub static GRPC_HEALTH_V1_HEALTHLISTRESPONSE: Message = Message { name: "grpc.health.v1.HealthListResponse", fields: &[
     Field { number: 1, name: "statuses", json_name: "statuses", kind: Kind::Message(&GRPC_HEALTH_V1_HEALTHLISTRESPONSE_STATUSESENTRY), is_list: true, oneof: None },
 ] };
+/// `spacepb.MetricsRequest`
+pub static SPACEPB_METRICSREQUEST: Message = Message { name: "spacepb.MetricsRequest", fields: &[
+] };
+/// `spacepb.MetricsResponse`
+pub static SPACEPB_METRICSRESPONSE: Message = Message { name: "spacepb.MetricsResponse", fields: &[
+    Field { number: 1, name: "text", json_name: "text", kind: Kind::Text, is_list: false, oneof: None },
+] };
 /// `spacepb.Grouping`
 pub static SPACEPB_GROUPING: Message = Message { name: "spacepb.Grouping", fields: &[
     Field { number: 1, name: "shared_bytes", json_name: "sharedBytes", kind: Kind::Uint32, is_list: false, oneof: None },
@@ -1183,4 +1190,5 @@ pub static METHODS: &[Method] = &[
     Method { path: "/grpc.health.v1.Health/Watch", request: &GRPC_HEALTH_V1_HEALTHCHECKREQUEST, response: &GRPC_HEALTH_V1_HEALTHCHECKRESPONSE, streams_requests: false, streams_responses: true },
     Method { path: "/spacepb.Space/Scan", request: &SPACEPB_SCANREQUEST, response: &SPACEPB_SCANRESPONSE, streams_requests: false, streams_responses: false },
     Method { path: "/spacepb.Space/Overtaken", request: &SPACEPB_OVERTAKENREQUEST, response: &SPACEPB_OVERTAKENRESPONSE, streams_requests: false, streams_responses: false },
+    Method { path: "/spacepb.Space/Metrics", request: &SPACEPB_METRICSREQUEST, response: &SPACEPB_METRICSRESPONSE, streams_requests: false, streams_responses: false },
 ];
