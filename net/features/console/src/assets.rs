@@ -4,7 +4,7 @@
 pub const ROOT: &str = "/console/";
 
 /// Headers of every console response. Trusted Types make the browser reject any string that would be parsed as markup.
-pub const HEADERS: [(&str, &str); 7] = [
+pub const HEADERS: [(&str, &str); 8] = [
     (
         "Content-Security-Policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -16,6 +16,8 @@ pub const HEADERS: [(&str, &str); 7] = [
     ("Cross-Origin-Resource-Policy", "same-origin"),
     ("X-DNS-Prefetch-Control", "off"),
     ("Cache-Control", "no-store"),
+    // nginx would otherwise hold back the events of a stream.
+    ("X-Accel-Buffering", "no"),
 ];
 
 /// An embedded file.

@@ -126,6 +126,10 @@ test('a limit on the console itself needs a confirmation, is named as the cause,
   await ui.submit('Replace limit', { 'Requests per second': '0' });
   await ui.follow('Keys');
   await ui.sees(/A limit applies to this console.*limited to 0 requests/, '.page');
+  await ui.follow('Live');
+  await ui.sees(/A limit applies to this console/, '.page');
+  const served = await open(t, await startCtlConsole([member], '--command-timeout=1s'));
+  await served.sees(/A limit applies to this console/, '.page');
   await ui.follow('Clients');
   await ui.click('Lift limit');
   await ui.submit('Lift limit');

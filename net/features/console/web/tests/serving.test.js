@@ -20,6 +20,7 @@ async function checkGuards(root, secret) {
   for (const { headers } of [preflight, page, cluster]) {
     assert.match(headers.get('content-security-policy'), /^default-src 'none'; script-src 'self';.*frame-ancestors 'none'/);
     assert.equal(headers.get('x-frame-options'), 'DENY');
+    assert.equal(headers.get('x-accel-buffering'), 'no');
     assert.deepEqual([headers.get('access-control-allow-origin'), headers.get('set-cookie')], [null, null]);
   }
   assert.equal((await post(`${root}api/cluster`)).status, 403);

@@ -140,6 +140,19 @@ test('one click undoes a delete, and keeps what others wrote since', async (t) =
   assert.equal(await member.text('/click/new'), 'theirs');
 });
 
+test('a revert fits the quota that its result fits', async (t) => {
+  await member.put('/full/a', 'old');
+  member.ctl('quota', 'set', '/full/', '--keys=1');
+  await member.call('kv/txn', {
+    success: [{ request_delete_range: { key: base64('/full/a') } }, { request_put: { key: base64('/full/z') } }],
+  });
+  const ui = await open(t, `${member.console}#/keys?prefix=/full/&tab=changes`);
+  await ui.sees('1 created, 1 deleted', 'tr');
+  await ui.click('Undo');
+  await ui.submit(/^Restore/);
+  await until(async () => (await member.text('/full/a')) === 'old');
+});
+
 test('Undo opens with the delete, shows its progress, and says how far it got when it is stopped', async (t) => {
   await member.fill(300, (index) => [`/large/${index}`, 'old']);
   await member.call('kv/deleterange', folderRange('/large'));
@@ -192,14 +205,11 @@ test('Undo acts on the change that the page shows and names a delete, and Histor
   const third = await member.put('/shown/key', 'theirs');
   await ui.sees(`Mod revision${third}`);
   await ui.click('Undo');
-  await ui.sees('theirs → one', 'dialog');
+  await ui.sees('a later write changed them (1)', 'dialog');
   await ui.submit('Cancel');
 
   await ui.follow(new RegExp(`^Revision ${first} `));
   await ui.sees(`Changes in revision ${first}`);
-  await ui.click('Undo');
-  await ui.button('Delete 1 key').waitFor();
-  await ui.submit('Cancel');
   await ui.click('Restore this version');
   await ui.submit('Restore 1 key');
   assert.equal(await member.text('/shown/key'), 'one');
@@ -212,6 +222,12 @@ test('Undo acts on the change that the page shows and names a delete, and Histor
   await member.put('/shown/key', 'unseen');
   await ui.click('Undo');
   await ui.sees(/nothing to undo.*a later write changed them \(1\)/, 'dialog');
+
+  const created = await member.put('/shown/new', 'one');
+  const other = await open(t, `${member.console}#/keys?key=/shown/new&tab=history`);
+  await other.sees(`Changes in revision ${created}`);
+  await other.click('Undo');
+  await other.button('Delete 1 key').waitFor();
 });
 
 /** A proxy that passes on only the first line of a stream. The test sends the rest, or ends the stream without it. */

@@ -71,7 +71,8 @@ export class Restoration {
 
     // A transaction cannot detect that a missing key was created and deleted again while the user read the preview.
     const changes = await this.eventsAfter(previewedAt, new Set(all.map(({ key }) => key)), signal);
-    const steps = all.filter(({ key }) => !changes.has(key));
+    // The deletes come first, so that the keys of both states never count against a quota together.
+    const steps = all.filter(({ key }) => !changes.has(key)).sort((a, b) => Number(!b.earlier) - Number(!a.earlier));
     for (const step of all) {
       const last = changes.get(step.key)?.at(-1);
       if (last) this.settle(step, isSameState(step.earlier, stateAfter(last)));

@@ -126,7 +126,7 @@ async function follow(prefix: Bytes, observer: Observer, signal: AbortSignal): P
   return isTurn;
 }
 
-/** Runs until `signal` aborts. Rejects if the cluster refuses the watch although the session is up to date. */
+/** Runs until `signal` aborts. Rejects if a limit refuses the watch, or the cluster does although the session is up to date. */
 export async function watchPrefix(prefix: Bytes, observer: Observer, signal: AbortSignal) {
   for (let wasRefused = false; !signal.aborted;) {
     try {
@@ -137,7 +137,7 @@ export async function watchPrefix(prefix: Bytes, observer: Observer, signal: Abo
       if (signal.aborted) return;
       observer.connected(false);
       const isRefused = hasCode(error, Code.Denied) || (hasCode(error, Code.Invalid) && !(error as ApiError).needsLogin);
-      if (isRefused && wasRefused) throw error;
+      if ((isRefused && wasRefused) || (error instanceof ApiError && error.isLimited)) throw error;
       wasRefused = isRefused;
       // This renews an expired token, and reads the permissions that remain.
       await syncSession();

@@ -47,7 +47,8 @@ export const chineseFindings: Record<string, string> = {
   'compaction-leaves-gap': '持续备份已落后，现在压缩可能会在其中留下缺口：请先提高配额，等归档进程追上。{advice}',
   'compaction-may-leave-gap': '{advice}如果归档进程落后，压缩会在持续备份中留下缺口。',
   'compaction-sweep': '压缩清理',
-  'correct-clock-or-bump': '请校正时钟。如果时钟正确，请在每次恢复时将修订版本提高一个更大的精确数值。',
+  'correct-clock-or-bump':
+    '请校正时钟。如果时钟正确，请在每次恢复时为 --bump-revision-exactly 或 --force-new-cluster-bump-exactly 指定更大的数值。',
   'corrupt-alarm': '{member} 有 CORRUPT 告警：其数据与其他成员不一致',
   days: '{days} 天',
   defragment: '`reevectl defrag` 可以回收这些空间。它会阻塞 etcd 成员，因此请逐个整理。',

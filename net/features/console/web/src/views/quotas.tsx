@@ -1,10 +1,11 @@
 // The quotas of prefixes, each with its usage. A user sees those of the prefixes that it may read or write.
-import { call } from '../api/transport';
+import { Code, call, hasCode } from '../api/transport';
 import { t } from '../i18n';
 import { formatBytes, formatCount } from '../i18n/format';
 import { Card, KeyText, Meter, Table } from '../ui/controls';
 import { useLoad } from '../ui/load';
 import { link } from '../ui/router';
+import { Failure } from '../ui/states';
 import type { Bytes } from '../values/bytes';
 
 /** The share from which `reevectl doctor` warns. */
@@ -37,12 +38,19 @@ function Amount({ used = '0', limit, format }: { used?: string; limit?: string; 
 
 /** Shows the quotas below and above `prefix`. There is no card without any, as on etcd, which lacks the method. */
 export function Quotas({ prefix }: { prefix: Bytes }) {
-  const { data = [] } = useLoad<PrefixUsage[]>('quotas', (_, signal) => readQuotas(signal));
+  const { data = [], error } = useLoad<PrefixUsage[]>('quotas', (_, signal) => readQuotas(signal));
   const shown = data.filter((usage) => usage.prefix.startsWith(prefix) || prefix.startsWith(usage.prefix));
+  if (error && !hasCode(error, Code.Unimplemented)) {
+    return (
+      <Card title={t('Quotas')}>
+        <Failure error={error} />
+      </Card>
+    );
+  }
   if (!shown.length) return null;
   return (
     <Card title={t('Quotas')}>
-      <Table headings={[t('Prefix'), `>${t('Size')}`, '', `>${t('Keys')}`, '']}>
+      <Table stacks headings={[t('Prefix'), `>${t('Counted size')}`, '', `>${t('Keys')}`, '']}>
         {shown.map((usage) => (
           <tr key={usage.prefix}>
             <td class="grow">

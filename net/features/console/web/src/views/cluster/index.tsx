@@ -41,7 +41,7 @@ function Quota({ size, quota, pressure }: { size: number; quota: number; pressur
 function Members({ members }: Report) {
   return (
     <Card title={t('Members')}>
-      <Table headings={[t('Name'), t('State'), t('Client URL'), t('Version'), `>${t('Lag')}`, t('Size and quota')]}>
+      <Table stacks headings={[t('Name'), t('State'), t('Client URL'), t('Version'), `>${t('Lag')}`, t('Size and quota')]}>
         {members.map((member) => {
           const { status } = member;
           return (

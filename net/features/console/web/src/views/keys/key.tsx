@@ -70,9 +70,8 @@ export function KeyDetail({ name, params }: { name: Bytes; params: Params }) {
     <History name={name} current={kv?.modified} params={params} isRevealed={isRevealed} onShown={setShownChange} />
   );
   // Undo acts on the change that the page shows, even if another client has written the key since.
-  const beforeShownChange = shownChange ? { revision: `${shownChange - 1}` } : undefined;
-  const shownValue = kv ? { revisions: `${kv.modified}` } : undefined;
-  const undo = () => openDialog(<Undo range={keyRange(name)} given={history ? beforeShownChange : shownValue} />);
+  const shown = history ? shownChange : kv?.modified;
+  const undo = () => openDialog(<Undo range={keyRange(name)} given={shown ? { revisions: `${shown}` } : undefined} />);
   return (
     <>
       <Breadcrumbs path={name} href={prefixLink} />

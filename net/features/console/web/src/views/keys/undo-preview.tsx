@@ -48,6 +48,14 @@ function Summary({ plan, steps }: { plan: Plan; steps: Step[] }) {
       </Notice>
     );
   }
+  if (!steps.length && plan.endedLeases.length) {
+    return (
+      <Notice tone="warn">
+        {t('reevectl undo can restore these keys without their leases:')} <code>{plan.flag} --expired-leases=detach</code>
+      </Notice>
+    );
+  }
+  if (!steps.length && plan.liveLeases.length) return null;
   if (!steps.length) return <Notice>{t('There is nothing to undo.')}</Notice>;
   if (plan.isRewind) {
     if (!steps.some((step) => step.current)) return null;
