@@ -158,7 +158,13 @@ impl HistoryLedger {
     /// Whether [`Self::step`] has work.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.is_measuring() || self.unsaved_bytes >= SAVE_INTERVAL_BYTES
+        self.is_measuring() || self.is_save_due()
+    }
+
+    /// Whether [`Self::step`] would write to the store.
+    #[must_use]
+    pub fn is_save_due(&self) -> bool {
+        self.unsaved_bytes >= SAVE_INTERVAL_BYTES
     }
 
     /// Saves the ledger if that is due, and runs one slice of the survey. Call it only between commands.
@@ -166,7 +172,7 @@ impl HistoryLedger {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt.
     pub fn step(&mut self, store: &mut impl Writer, budget: &mut Budget) -> Outcome<Step<()>> {
-        if self.unsaved_bytes >= SAVE_INTERVAL_BYTES {
+        if self.is_save_due() {
             // A save that fails is not repeated at once, because it would hold up the survey on a full disk.
             self.unsaved_bytes = 0;
             self.save(store)?;

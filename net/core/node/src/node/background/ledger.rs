@@ -19,8 +19,11 @@ pub(super) fn step(housekeeping: &Housekeeping, cx: &mut Context<'_>) -> Result<
     }
 
     let (store, ledger) = (&mut cx.storage.store, cx.storage.pipeline.ledger_mut());
+    let writes = ledger.is_save_due();
     let step = ledger.step(store, &mut Budget::new(ROWS_PER_TURN));
-    store.publish();
+    if writes {
+        store.publish();
+    }
 
     match step {
         Ok(Step::Done(()) | Step::Refused(_)) => return Ok(false),
