@@ -79,6 +79,13 @@ impl Sample {
     }
 }
 
+/// The rate at which the current keys have grown between two samples, and the error of their sizes, if the growth exceeds that.
+fn key_growth(start: &(Instant, Sample), end: &(Instant, Sample)) -> Option<(f64, f64)> {
+    let error = PAGES_ERROR + HISTORY_ERROR * start.1.history.max(end.1.history);
+    let change = end.1.current - start.1.current;
+    (change.abs() > error).then(|| (change / (end.0 - start.0).as_secs_f64(), error))
+}
+
 impl Growth {
     fn add(&mut self, now: Instant, sample: Sample) {
         // A snapshot has replaced the store.
@@ -93,23 +100,22 @@ impl Growth {
             self.samples.pop_front();
         }
 
-        let since = |period| {
-            let first = self.samples.partition_point(|(at, _)| now > *at + period);
-            let (at, before) = self.samples.get(first).filter(|(at, _)| now > *at)?;
-            Some((before, (now - *at).as_secs_f64()))
-        };
-        let key_growth = |period| {
-            let (before, seconds) = since(period)?;
-            let error = PAGES_ERROR + HISTORY_ERROR * sample.history.max(before.history);
-            let change = sample.current - before.current;
-            (change.abs() > error).then_some((change / seconds, error))
-        };
-        if let Some((before, seconds)) = since(MINUTE) {
-            // A growth that would have shown in the last minute has ended.
-            let slow = key_growth(HOUR).filter(|(rate, error)| rate.abs() * seconds <= *error);
+        let first_of = |period| self.samples.partition_point(|(at, _)| now > *at + period);
+        let earlier = |index: usize| self.samples.get(index).filter(|(at, _)| now > *at);
+        if let Some(start @ (at, before)) = earlier(first_of(MINUTE)) {
+            let (end, seconds) = (&(now, sample), (now - *at).as_secs_f64());
+
+            // A slow growth shows in both halves of the hour, unlike one load. One that would have shown in the last minute has ended.
+            let slow = earlier(self.samples.len() / 2).and_then(|middle| {
+                let (earlier_rate, _) = key_growth(self.samples.front()?, middle)?;
+                let is_slow = |&(rate, error): &(f64, f64)| {
+                    rate * earlier_rate > 0.0 && rate.abs() * seconds <= error
+                };
+                key_growth(middle, end).filter(is_slow)
+            });
             let is_idle = sample.revision == before.revision;
             self.rates = Rates {
-                current: key_growth(MINUTE)
+                current: key_growth(start, end)
                     .or(slow)
                     .filter(|_| !is_idle)
                     .map_or(0.0, |(rate, _)| rate),
@@ -260,5 +266,13 @@ mod tests {
         };
         assert_eq!(rates(20, loaded).growth(), 10.0 * MB);
         assert_eq!(rates(100, loaded).growth(), 0.0);
+
+        // The load is small next to the history, so it would not have shown in one minute either.
+        let loaded_before_churn = |second: f64| Sample {
+            current: 2.0 * MB * second.min(30.0),
+            history: churn(second.min(400.0)).history,
+            ..churn(second)
+        };
+        assert_eq!(rates(1400, loaded_before_churn).current, 0.0);
     }
 }
