@@ -195,7 +195,7 @@ group! {
         "snapshot-count" = "10000" => snapshot_count: u64;
 
         /// Number of Raft entries to keep from before the last checkpoint, so that slow followers can catch up. At most 1 GiB of
-        /// entries is kept. If the flag is not set, entries that no member needs may be released earlier.
+        /// entries is kept. If the flag is not set, the number follows the needs of the members.
         "snapshot-catchup-entries" = "100000" => snapshot_catchup_entries: u64;
     }
 }

@@ -19,8 +19,8 @@ const INTERVAL_MS: u64 = 1000;
 /// If the WAL grew by less than this in an interval, the buffer pools are emptied.
 const LIGHT_LOAD_BYTES: u64 = 1 << 20;
 
-/// Entries that no member needs are retained while the WAL is at most the store's size divided by this. The larger the store, the
-/// more a snapshot costs.
+/// The WAL is small while it is at most the store's size divided by this. A small WAL retains entries that no member needs, and any
+/// number that one does, because a snapshot would cost more.
 const RETAINED_WAL_DIVISOR: u64 = 4;
 
 /// A file backup copies the page file first and the WAL later. For this long, the WAL can still be replayed onto that copy.
@@ -31,7 +31,7 @@ const COPY_WINDOW_MS: u64 = 60_000;
 pub enum LogRetention {
     /// `keep_entries` entries are always retained.
     Fixed,
-    /// Up to `keep_entries` entries are retained while a member may need them.
+    /// Entries are retained while a member may need them: up to `keep_entries`, or more in a WAL that is small for its store.
     OnDemand,
 }
 
@@ -139,9 +139,8 @@ impl Retention {
         } else if is_alone(raft) {
             checkpoint.min(self.unneeded_by_copies(storage))
         } else {
-            let retained_after = checkpoint.saturating_sub(self.options.keep_entries);
-            let for_peers = self.unneeded_by_peers(raft, storage);
-            (for_peers.clamp(retained_after, checkpoint)).min(self.unneeded_by_copies(storage))
+            let for_peers = self.floor_for_peers(checkpoint, raft, storage);
+            for_peers.min(self.unneeded_by_copies(storage))
         };
         let floor = floor.min(outgoing.min_needed_index().unwrap_or(u64::MAX));
         if floor >= storage.wal.first_index() {
@@ -207,13 +206,23 @@ impl Retention {
         oldest.map_or(u64::MAX, |(index, _)| *index)
     }
 
-    /// The index up to which entries need not be retained for other members; 0 if they all are.
-    fn unneeded_by_peers(&self, raft: &Raft, storage: &Storage) -> u64 {
-        let is_large = storage.has_old_segments()
-            && storage.wal.file_bytes() > storage.store.used_bytes() / RETAINED_WAL_DIVISOR;
-        if !self.retains_on_demand() || !is_large {
-            return 0;
+    /// The index up to which entries are not retained for other members.
+    fn floor_for_peers(&self, checkpoint: u64, raft: &Raft, storage: &Storage) -> u64 {
+        let retained_after = checkpoint.saturating_sub(self.options.keep_entries);
+        let is_small =
+            storage.wal.file_bytes() <= storage.store.used_bytes() / RETAINED_WAL_DIVISOR;
+
+        if !self.retains_on_demand() || !storage.has_old_segments() {
+            retained_after
+        } else if is_small {
+            retained_after.min(self.unneeded_by_peers(raft))
+        } else {
+            (self.unneeded_by_peers(raft)).clamp(retained_after, checkpoint)
         }
+    }
+
+    /// The index up to which no other member needs entries; 0 if one may need all.
+    fn unneeded_by_peers(&self, raft: &Raft) -> u64 {
         if raft.is_leader() {
             let matched = raft.peers().map(|peer| peer.matched);
             return matched.min().unwrap_or(u64::MAX);

@@ -42,11 +42,16 @@ pub(super) struct Race {
 
 impl Race {
     pub(super) fn new(values: u32, configure: impl FnOnce(&mut Cluster)) -> Self {
-        let mut cluster = Cluster::configured(3, 0, 0, 256 << 10, |cluster| {
+        let cluster = Cluster::configured(3, 0, 0, 256 << 10, |cluster| {
             cluster.checkpoint_log_bytes = 256 << 10;
             cluster.comparison_ticks = 0;
             configure(cluster);
         });
+        Race::in_cluster(cluster, values)
+    }
+
+    /// Writes `values` that the follower misses.
+    fn in_cluster(mut cluster: Cluster, values: u32) -> Self {
         let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
         cluster.partitioned.insert(follower);
         for number in 0..values {
@@ -266,6 +271,28 @@ fn a_lagging_peer_gets_the_log_only_while_it_fits_in_the_free_space() {
             cluster.keep_entries = 1 << 20;
             cluster.free_bytes = Some(free_bytes);
         });
+        race.cluster
+            .wait_for_agreement(&[race.leader, race.follower]);
+        assert_eq!(race.lines("sending a snapshot").len(), snapshots);
+    }
+}
+
+#[test]
+fn a_lagging_peer_gets_the_log_while_that_is_much_smaller_than_the_store() {
+    for (stored, snapshots) in [(1000_u32, 0), (0, 1)] {
+        let mut cluster = Cluster::configured(3, 0, 0, 256 << 10, |cluster| {
+            (cluster.range_bytes, cluster.cache_bytes) = (1 << 30, 1 << 30);
+            cluster.checkpoint_log_bytes = 256 << 10;
+            cluster.shortest_segment = Some(64 << 10);
+            cluster.keep_entries = 10;
+        });
+        let leader = cluster.leader().unwrap();
+        for number in 0..stored {
+            cluster.put(leader, &(number + 100).to_be_bytes(), &VALUE);
+        }
+        (0..20).for_each(|_| cluster.tick());
+
+        let mut race = Race::in_cluster(cluster, 60);
         race.cluster
             .wait_for_agreement(&[race.leader, race.follower]);
         assert_eq!(race.lines("sending a snapshot").len(), snapshots);
