@@ -180,10 +180,6 @@ impl Limit {
         may_hold && self.update(|state| state.shares.holds(flow))
     }
 
-    pub(crate) fn end_stream(&self, flow: Flow) {
-        self.update(|state| state.shares.end_stream(flow));
-    }
-
     pub(crate) fn count_refusal(&self) {
         self.lock().refused += 1;
     }

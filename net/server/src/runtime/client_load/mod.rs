@@ -56,8 +56,10 @@ pub(crate) struct ClientLoad {
     pub(crate) usage: Arc<Usage>,
     /// The calls that wait for a limit.
     pub(crate) limited_calls: Cell<u32>,
-    /// The size of its last response under a limit, other than to a plain write, which is the estimate for the next.
+    /// The size of its last response under a limit, which is the estimate for the next.
     pub(crate) last_response: Cell<Option<u64>>,
+    /// One of those responses was a list.
+    pub(crate) has_listed: Cell<bool>,
     /// The end of the current second, and its probes in that second.
     pub(crate) probes: Cell<Option<(Instant, u32)>>,
     /// The numbers of its watch streams in the reactor's hub.

@@ -6,6 +6,9 @@
 //!
 //! A request pays in advance, with an estimate of its response. What it turns out to owe is a *debt* of its flow, as is each message of
 //! a stream. A flow pays its debt in installments, before its next request. Other flows do not wait for that.
+//!
+//! A debt outlives its connection, and keeps its share. A client that opens a connection for each large request therefore waits longer
+//! and longer for its turn, until it gets no more than the limit.
 
 use super::bucket::{Bucket, Cost, Rates};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +17,6 @@ use std::time::Instant;
 /// Once this many requests wait, or this many bytes of them, a flow may queue only its share of that.
 pub(super) const MAX_WAITING: usize = 16_384;
 const MAX_WAITING_BYTES: u64 = 16 << 20;
-
-/// While this many flows owe for finished calls, the requests with which a new connection could run up another debt must wait.
-const MAX_DEBTORS: usize = 4;
 
 /// The served turns that are kept beyond those of the waiting flows.
 const SPARE_TURNS: usize = 1024;
@@ -35,10 +35,8 @@ pub(crate) struct Demand {
     pub(crate) request_bytes: u64,
     /// The part of the request that takes memory while it waits.
     pub(crate) held_bytes: u64,
-    /// The size of the flow's last response, if it has had one.
-    pub(crate) last_response: Option<u64>,
-    /// Its response may be large, and its connection has not had such a response yet.
-    pub(crate) is_first_read: bool,
+    /// The expected size of the response; `None` if it may have any size.
+    pub(crate) estimate: Option<u64>,
 }
 
 /// A flow that has a debt or waiting requests.
@@ -61,14 +59,10 @@ pub(super) struct Shares<T> {
     /// The tokens that a flow would have received if it had always waited, as nanoseconds of the rates.
     virtual_time: u64,
     accounts: BTreeMap<Flow, Account<T>>,
-    /// Each account has a turn in one of these. The risky turns are skipped while there are [`MAX_DEBTORS`].
+    /// The turn of each account.
     turns: BTreeSet<(u64, Flow)>,
-    risky_turns: BTreeSet<(u64, Flow)>,
-    debtors: BTreeSet<Flow>,
     /// The last served turn of each flow. It counts while it is ahead of the virtual time.
     served: BTreeMap<Flow, u64>,
-    /// The estimate for a flow that has had no response.
-    last_response: u64,
     last_ticket: u64,
     waiting: usize,
     held_bytes: u64,
@@ -81,10 +75,7 @@ impl<T> Shares<T> {
             virtual_time: 0,
             accounts: BTreeMap::new(),
             turns: BTreeSet::new(),
-            risky_turns: BTreeSet::new(),
-            debtors: BTreeSet::new(),
             served: BTreeMap::new(),
-            last_response: u64::MAX,
             last_ticket: 0,
             waiting: 0,
             held_bytes: 0,
@@ -119,7 +110,6 @@ impl<T> Shares<T> {
             turn: 0,
         });
         self.turns.remove(&(account.turn, flow));
-        self.risky_turns.remove(&(account.turn, flow));
         self.waiting -= account.waiting.len();
         self.held_bytes -= account.held_bytes;
 
@@ -127,17 +117,9 @@ impl<T> Shares<T> {
 
         self.waiting += account.waiting.len();
         self.held_bytes += account.held_bytes;
-        if account.debt == 0 {
-            self.debtors.remove(&flow);
-        }
         if let Some(cost) = self.next_cost(&account) {
             account.turn = account.start.saturating_add(self.rates().time_for(cost));
-            let next = account.waiting.values().next();
-            if cost.is_request && next.is_some_and(|(demand, _)| self.is_risky(demand)) {
-                self.risky_turns.insert((account.turn, flow));
-            } else {
-                self.turns.insert((account.turn, flow));
-            }
+            self.turns.insert((account.turn, flow));
             self.accounts.insert(flow, account);
         }
         outcome
@@ -150,34 +132,20 @@ impl<T> Shares<T> {
         }
 
         let (demand, _) = account.waiting.values().next()?;
-        let last_response = account.last_response.or(demand.last_response);
+        let estimate = account.last_response.or(demand.estimate);
         Some(self.cost_of(Demand {
-            last_response,
+            estimate,
             ..*demand
         }))
     }
 
     fn cost_of(&self, demand: Demand) -> Cost {
-        let estimate = demand.last_response.unwrap_or(self.last_response);
+        let estimate = demand.estimate.unwrap_or(u64::MAX);
         let bytes = demand.request_bytes.saturating_add(estimate);
         Cost {
             is_request: true,
             bytes: bytes.min(self.rates().installment()),
         }
-    }
-
-    /// Whether a client could evade its limit by sending each such request on a new connection.
-    fn is_risky(&self, demand: &Demand) -> bool {
-        demand.is_first_read || demand.request_bytes > self.rates().installment()
-    }
-
-    fn admits_risks(&self) -> bool {
-        self.debtors.len() < MAX_DEBTORS
-    }
-
-    fn next_turn(&self) -> Option<(u64, Flow)> {
-        let risky = self.risky_turns.first().filter(|_| self.admits_risks());
-        self.turns.first().into_iter().chain(risky).min().copied()
     }
 
     /// Pays for a flow without an account, if its turn would be the next.
@@ -186,7 +154,7 @@ impl<T> Shares<T> {
             .start_of(flow)
             .saturating_add(self.rates().time_for(cost));
         let is_paid = !self.accounts.contains_key(&flow)
-            && self.next_turn().is_none_or(|(next, _)| turn < next)
+            && self.turns.first().is_none_or(|(next, _)| turn < *next)
             && self.bucket.take(cost);
         if is_paid {
             self.count_payment(flow, turn, cost);
@@ -215,15 +183,15 @@ impl<T> Shares<T> {
 
     /// Books a request that has paid `cost`. Returns what is left of that for its response.
     fn book(&mut self, demand: Demand, cost: Cost) -> u64 {
-        self.owe(demand.flow, demand.request_bytes.saturating_sub(cost.bytes));
+        self.charge(demand.flow, demand.request_bytes.saturating_sub(cost.bytes));
         cost.bytes.saturating_sub(demand.request_bytes)
     }
 
     /// Admits a request, unless it would have to wait. Returns what it has paid for its response.
     pub(super) fn try_admit(&mut self, demand: Demand) -> Option<u64> {
         let cost = self.cost_of(demand);
-        let may_pass = self.admits_risks() || !self.is_risky(&demand);
-        (may_pass && self.pay_at_once(demand.flow, cost)).then(|| self.book(demand, cost))
+        self.pay_at_once(demand.flow, cost)
+            .then(|| self.book(demand, cost))
     }
 
     /// Queues a request and returns its ticket, unless the queue is full and the flow has its share of it.
@@ -258,7 +226,7 @@ impl<T> Shares<T> {
     /// Serves the turns that the tokens up to `now` pay for. Appends the admitted requests, with what each has paid for its response.
     pub(super) fn advance(&mut self, now: Instant, admitted: &mut Vec<(T, u64)>) {
         self.bucket.refill(now);
-        while let Some((turn, flow)) = self.next_turn()
+        while let Some(&(turn, flow)) = self.turns.first()
             && let Some(cost) = self.next_cost(&self.accounts[&flow])
         {
             // Nothing calls this while a client with a debt is idle, so a debt may use all the tokens since the last call.
@@ -292,35 +260,19 @@ impl<T> Shares<T> {
     pub(super) fn settle(&mut self, flow: Flow, paid: u64, response_bytes: Option<u64>) {
         let bytes = response_bytes.unwrap_or(0);
         self.bucket.refund(paid.saturating_sub(bytes));
-        self.owe(flow, bytes.saturating_sub(paid));
+        self.charge(flow, bytes.saturating_sub(paid));
 
-        self.last_response = response_bytes.unwrap_or(self.last_response);
         if response_bytes.is_some() && self.accounts.contains_key(&flow) {
             self.change(flow, |account| account.last_response = response_bytes);
         }
     }
 
-    /// Charges a message of a stream.
+    /// Charges a message of a stream, or the rest of a call.
     pub(super) fn charge(&mut self, flow: Flow, bytes: u64) {
         let is_request = false;
         let is_free = bytes == 0 || self.rates().bytes.is_none();
         if !is_free && !self.pay_at_once(flow, Cost { is_request, bytes }) {
             self.change(flow, |account| account.debt += bytes);
-        }
-    }
-
-    /// Charges the last bytes of a call. Its flow may never return, so a debt counts towards [`MAX_DEBTORS`].
-    fn owe(&mut self, flow: Flow, bytes: u64) {
-        if bytes > 0 {
-            self.charge(flow, bytes);
-            self.end_stream(flow);
-        }
-    }
-
-    /// Records that a stream of the flow has ended.
-    pub(super) fn end_stream(&mut self, flow: Flow) {
-        if self.holds(flow) && self.accounts.contains_key(&flow) {
-            self.debtors.insert(flow);
         }
     }
 

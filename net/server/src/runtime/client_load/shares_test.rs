@@ -63,8 +63,7 @@ fn demand(connection: u32, request_bytes: u64) -> Demand {
         },
         request_bytes,
         held_bytes: request_bytes,
-        last_response: None,
-        is_first_read: true,
+        estimate: None,
     }
 }
 
@@ -96,8 +95,9 @@ fn run(rates: Rates, clients: &[Client]) -> Vec<Outcome> {
 
         for (index, client) in clients.iter().enumerate() {
             let mut demand = demand(index as u32, client.request);
-            (demand.held_bytes, demand.last_response) = (0, last_responses[index]);
-            demand.is_first_read = client.request == 0 && demand.last_response.is_none();
+            let is_write = client.request > 0;
+            (demand.held_bytes, demand.estimate) =
+                (0, last_responses[index].or(is_write.then_some(0)));
             demand.flow.is_watch = client.concurrency == 0;
 
             let is_due = at >= outcomes[index].last_at + client.interval;
@@ -172,31 +172,6 @@ fn a_modest_connection_does_not_wait_behind_a_flooder() {
 }
 
 #[test]
-fn many_large_reads_do_not_stop_a_modest_connection() {
-    let heartbeat = Client {
-        request: 100,
-        reconnects: true,
-        ..lister(1, 0)
-    };
-    for modest in [heartbeat, lister(1, 100)] {
-        let mut clients = vec![modest];
-        clients.extend([lister(1, 12 * MB); 10]);
-        let outcome = run(rates(None, Some(MB)), &clients)[0];
-        assert!(outcome.count > 10 * SECONDS, "{outcome:?}");
-    }
-}
-
-#[test]
-fn large_writes_on_new_connections_do_not_evade_the_limit() {
-    let writer = Client {
-        request: MB,
-        reconnects: true,
-        ..lister(1, 0)
-    };
-    assert_near(bytes_per_second(&run(rates(None, Some(MB)), &[writer])), MB);
-}
-
-#[test]
 fn busy_connections_and_watchers_get_equal_shares() {
     let clients = [
         lister(100, 300_000),
@@ -225,27 +200,31 @@ fn neither_new_connections_nor_wrong_estimates_evade_the_limit() {
 }
 
 #[test]
-fn the_debts_of_closed_streams_hold_back_new_readers() {
-    let start = Instant::now();
-    let mut shares = Shares::<()>::new(rates(None, Some(MB)), start);
-    let flows = Vec::from_iter((0..4).map(|connection| demand(connection, 0).flow));
-    let small = Demand {
-        last_response: Some(0),
-        ..demand(9, 10)
+fn many_large_reads_do_not_stop_a_modest_connection() {
+    let heartbeat = Client {
+        request: 100,
+        reconnects: true,
+        ..lister(1, 0)
     };
-    for flow in &flows {
-        shares.charge(*flow, 10 * MB);
+    for modest in [heartbeat, lister(1, 100)] {
+        let mut clients = vec![lister(1, 12 * MB); 10];
+        clients.push(modest);
+        let outcome = run(rates(None, Some(MB)), &clients)[10];
+        assert!(outcome.count > 10 * SECONDS, "{outcome:?}");
     }
-    assert!(shares.try_admit(small).is_some());
+}
 
-    for flow in &flows {
-        shares.end_stream(*flow);
+#[test]
+fn large_calls_on_new_connections_get_the_rate_after_a_bounded_burst() {
+    for (request, response) in [(3 * MB, 0), (0, 3 * MB)] {
+        let client = Client {
+            request,
+            reconnects: true,
+            ..lister(1, response)
+        };
+        let rate = bytes_per_second(&run(rates(None, Some(MB)), &[client]));
+        assert!((MB..MB * 5 / 4).contains(&rate), "{rate}");
     }
-    assert!(shares.try_admit(small).is_none());
-
-    // The debts are paid while the client is idle.
-    shares.advance(start + Duration::from_secs(41), &mut Vec::new());
-    assert!(shares.try_admit(small).is_some());
 }
 
 #[test]

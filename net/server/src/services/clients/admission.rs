@@ -8,17 +8,19 @@ use crate::protocols::grpc::{Admission, Limiter, RequestContext, Status};
 use crate::runtime::client_load::{ClientLoad, Demand, Flow, Limit, Pass, Rules, Selector};
 use crate::runtime::reactor;
 use crate::services::errors;
+use bytes::Bytes;
 use futures_lite::future;
+use prost::Message as _;
 use reeve_api::LIMIT_REFUSAL;
 use reeve_api::clientspb::clients_methods;
 use reeve_api::etcdserverpb::{
-    auth_methods as auth, cluster_methods, kv_methods, lease_methods, maintenance_methods,
+    RangeRequest, auth_methods as auth, cluster_methods, kv_methods, lease_methods,
+    maintenance_methods,
 };
 use reeve_api::health::health_methods;
 use reeve_api::journalpb::journal_methods;
 use reeve_api::settingspb::settings_methods;
 use reeve_api::spacepb::space_methods;
-use reeve_api::v3lockpb::lock_methods;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +36,9 @@ const MAX_CONSOLE_WAIT: Duration = Duration::from_secs(3);
 
 /// A connection may have 250 requests open that are not gRPC.
 const MAX_LIMITED_HTTP_CALLS: u32 = 125;
+
+/// The estimate of a connection's first response, unless that is a list. It makes new connections wait a little for the debts of others.
+const FIRST_RESPONSE_BYTES: u64 = 32 << 10;
 
 /// The gets of `PREFIX/health` that each connection may make per second without a limit. Applications have keys with such names too.
 const PROBES_PER_SECOND: u32 = 10;
@@ -97,26 +102,17 @@ pub(super) fn limits_on<'a>(
     limits.filter(move |limit| is_from(&limit.client, context, user))
 }
 
-/// Whether the response of a method has at most one key.
-pub(super) fn is_plain_write(path: &str) -> bool {
-    matches!(
-        path,
-        kv_methods::PUT
-            | lease_methods::LEASE_GRANT
-            | lease_methods::LEASE_REVOKE
-            | lock_methods::LOCK
-            | lock_methods::UNLOCK
-    )
+/// Whether a request may read any number of keys.
+pub(super) fn is_list(path: &str, request: &Bytes) -> bool {
+    let lists =
+        |range: RangeRequest| !range.range_end.is_empty() && range.limit != 1 && !range.count_only;
+    path == kv_methods::RANGE && RangeRequest::decode(request.clone()).is_ok_and(lists)
 }
 
 /// The demand of a unary request that has arrived.
-pub(super) fn unary_demand(context: &RequestContext, bytes: usize) -> Demand {
+pub(super) fn unary_demand(context: &RequestContext, bytes: usize, is_list: bool) -> Demand {
     let load = &context.connection.load;
-    let last_response = if is_plain_write(context.path()) {
-        Some(0)
-    } else {
-        load.last_response.get()
-    };
+    let estimate = load.last_response.get().unwrap_or(FIRST_RESPONSE_BYTES);
     Demand {
         flow: Flow {
             connection: load.id,
@@ -124,8 +120,7 @@ pub(super) fn unary_demand(context: &RequestContext, bytes: usize) -> Demand {
         },
         request_bytes: bytes as u64,
         held_bytes: bytes as u64,
-        last_response,
-        is_first_read: last_response.is_none(),
+        estimate: (!is_list || load.has_listed.get()).then_some(estimate),
     }
 }
 
@@ -259,7 +254,7 @@ impl Limiter for Clients {
     ) -> Admission<'a, Vec<Pass>> {
         let demand = Demand {
             held_bytes: 0,
-            ..unary_demand(context, request_bytes)
+            ..unary_demand(context, request_bytes, false)
         };
         let before_wait = || {
             before_wait();

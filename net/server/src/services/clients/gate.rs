@@ -3,7 +3,7 @@
 
 use super::Clients;
 use super::admission::{
-    is_exempt, is_from, is_plain_write, limits_on, names_a_user, passes_as_probe, unary_demand,
+    is_exempt, is_from, is_list, limits_on, names_a_user, passes_as_probe, unary_demand,
 };
 use super::keys::key_range;
 use super::stream_gate::StreamGate;
@@ -80,11 +80,12 @@ fn serve_admitted(
     mut responder: Responder,
 ) {
     let load = Rc::clone(&context.connection.load);
-    let is_read = !is_plain_write(context.path());
+    let is_list = is_list(context.path(), &message);
     responder.observe(Box::new(move |outcome| {
         let bytes = response_bytes(outcome);
-        if is_read && bytes.is_some() {
+        if bytes.is_some() {
             load.last_response.set(bytes);
+            load.has_listed.set(load.has_listed.get() || is_list);
         }
         for pass in passes {
             pass.settle(bytes);
@@ -160,7 +161,7 @@ impl Clients {
         }
 
         // A client that stays below its limits needs no task.
-        let demand = unary_demand(&context, message.len());
+        let demand = unary_demand(&context, message.len(), is_list(context.path(), &message));
         let mut passes = Vec::from_iter(limits.iter().map_while(|limit| limit.try_pass(demand)));
         limits.drain(..passes.len());
         if limits.is_empty() {

@@ -1,7 +1,7 @@
 //! The gate of a streaming call. It stays with the call, because a limit also applies to the streams that are already open.
 
 use super::Clients;
-use super::admission::{is_exempt, is_from, limits_on, names_a_user};
+use super::admission::{is_exempt, is_from, limits_on, names_a_user, unary_demand};
 use super::keys::key_range;
 use crate::protocols::grpc::{
     Admission, RequestContext, RequestStream, ResponseSink, ResponseThrottle, Status, Throttle,
@@ -110,14 +110,6 @@ impl StreamGate {
     }
 }
 
-impl Drop for StreamGate {
-    fn drop(&mut self) {
-        for limit in self.limits() {
-            limit.end_stream(self.flow());
-        }
-    }
-}
-
 impl Throttle for StreamGate {
     fn admit(&self, request_bytes: usize) -> Admission<'_> {
         let limits = self.limits();
@@ -126,13 +118,14 @@ impl Throttle for StreamGate {
         }
 
         // The responses are charged one by one.
-        let demand = Demand {
-            flow: self.flow(),
-            request_bytes: request_bytes as u64,
-            held_bytes: request_bytes as u64,
-            last_response: Some(0),
-            is_first_read: self.context.connection.load.last_response.get().is_none(),
+        let flow = self.flow();
+        let mut demand = Demand {
+            flow,
+            ..unary_demand(&self.context, request_bytes, false)
         };
+        if flow.is_watch {
+            demand.estimate = Some(0);
+        }
         Box::pin(async move {
             let passes = (self.clients).pass(&limits, &self.context, demand, || true);
             passes.await.map(drop)
