@@ -173,7 +173,11 @@ fn the_tombstones_at_the_compacted_revision_are_measured_also_after_a_restart() 
     member.put_all("b", 1, |_| (1, 1));
     let freed = member.compact_and_sweep(deleted + 1);
     member.finish_ledger_work();
-    assert_eq!(member.applier.ledger().tombstone_bytes(), 0);
+    let ledger = member.applier.ledger_mut();
+    ledger.note_freed(8192);
+    assert_eq!(ledger.tombstone_bytes(), measured[0] - 8192);
+    ledger.note_swept(0);
+    assert_eq!(ledger.tombstone_bytes(), 0);
     assert_eq!(measured[0], measured[1]);
     assert!(
         measured[0].abs_diff(freed) < freed / 3,

@@ -45,6 +45,8 @@ pub struct HistoryLedger {
     survey: Option<Survey>,
     recent: HistorySizes,
     tombstones: Tombstones,
+    /// The tombstones of earlier compacted revisions that the sweep has not freed yet.
+    unswept_tombstone_bytes: u64,
     reclaimable_bytes: u64,
     total_bytes: u64,
     unsaved_bytes: u64,
@@ -66,6 +68,7 @@ impl HistoryLedger {
             survey: Some(Survey::new(sizes, state.revision)),
             recent: HistorySizes::after(state.revision),
             tombstones: Tombstones::default(),
+            unswept_tombstone_bytes: 0,
             reclaimable_bytes,
             total_bytes: 0,
             unsaved_bytes: 0,
@@ -93,15 +96,16 @@ impl HistoryLedger {
         }
         self.reclaimable_bytes += self.recent.compact(compacted);
         if compacted > self.tombstones.revision {
-            self.reclaimable_bytes += self.tombstones.bytes();
+            self.unswept_tombstone_bytes += self.tombstones.bytes();
             self.tombstones = Tombstones::at(compacted);
         }
     }
 
     /// The bytes of the tombstones at the compacted revision, as far as they have been measured. No compaction can free them yet.
+    /// After the next one, they are included until they are freed, so that a compaction never raises what is left without them.
     #[must_use]
     pub fn tombstone_bytes(&self) -> u64 {
-        self.tombstones.bytes()
+        self.tombstones.bytes() + self.unswept_tombstone_bytes
     }
 
     /// Whether the figures may still change without a write.
@@ -146,13 +150,16 @@ impl HistoryLedger {
 
     /// Records that a sweep has freed `bytes`.
     pub fn note_freed(&mut self, bytes: u64) {
-        self.reclaimable_bytes = self.reclaimable_bytes.saturating_sub(bytes);
+        let tombstones = bytes.min(self.unswept_tombstone_bytes);
+        self.unswept_tombstone_bytes -= tombstones;
+        self.reclaimable_bytes = self.reclaimable_bytes.saturating_sub(bytes - tombstones);
         self.unsaved_bytes += bytes;
     }
 
     /// Records that all compactions have been swept, except for `dead_bytes`. This ends the errors of earlier estimates.
     pub fn note_swept(&mut self, dead_bytes: u64) {
         self.reclaimable_bytes = dead_bytes;
+        self.unswept_tombstone_bytes = 0;
     }
 
     /// Whether [`Self::step`] has work.

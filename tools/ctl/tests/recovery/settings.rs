@@ -163,7 +163,11 @@ fn a_setting_asks_only_if_it_would_discard_history_at_once() {
     // The shorter retention would discard that history too, at its next compaction.
     succeeds(setting(&server, &["set", RETENTION, "2revisions", "--yes"]));
     (0..20).for_each(|_| _ = store.put("key", ""));
+    let compacted = || server.metric("etcd_debugging_mvcc_compact_revision");
+    let before = compacted();
     succeeds(setting(&server, &["set", RETENTION, "3revisions"]));
+    store.put("key", "");
+    assert_eq!(compacted(), before);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The member's data, which the components of the node get as an argument.
 
 use super::Turn;
+use super::space_usage::counted_bytes;
 use super::sweep_debt::SweepDebt;
 use crate::apply::Pipeline;
 use crate::phrases::DISK_FULL;
@@ -46,7 +47,9 @@ impl Storage {
 
     /// The bytes in use as the quota and the reports count them: without those that no compaction can free before the next write.
     pub(super) fn reported_bytes(&self) -> u64 {
-        (self.store.used_bytes()).saturating_sub(self.ledger().tombstone_bytes())
+        let used = self.store.used_bytes();
+        // The tombstones' size is an estimate.
+        used - (self.ledger().tombstone_bytes()).min(counted_bytes(used))
     }
 
     /// Whether the applied index is below the last index that the WAL had at startup.

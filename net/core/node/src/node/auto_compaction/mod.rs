@@ -62,7 +62,8 @@ impl AutoCompactor {
     }
 
     pub(super) fn set_retention(&mut self, retention: Option<AutoCompaction>) {
-        if retention != self.schedule.as_ref().map(Schedule::retention) {
+        let old_and_new = self.schedule.as_mut().zip(retention);
+        if !old_and_new.is_some_and(|(schedule, retention)| schedule.lengthen(retention)) {
             self.schedule = retention.map(Schedule::new);
         }
     }

@@ -48,8 +48,17 @@ impl Schedule {
         }
     }
 
-    pub(super) fn retention(&self) -> AutoCompaction {
-        self.retention
+    /// Adopts a retention of the same kind that keeps at least as much, without an early compaction. Returns false for any other.
+    pub(super) fn lengthen(&mut self, retention: AutoCompaction) -> bool {
+        let is_longer = match (self.retention, retention) {
+            (AutoCompaction::Periodic(old), AutoCompaction::Periodic(new)) => old <= new,
+            (AutoCompaction::Revision(old), AutoCompaction::Revision(new)) => old <= new,
+            _ => false,
+        };
+        if is_longer {
+            self.retention = retention;
+        }
+        is_longer
     }
 
     fn interval_ms(&self) -> u64 {
