@@ -204,7 +204,7 @@ impl Bootstrap {
     /// that cluster is not serving yet, either member could have the wrong flags, so the difference is only logged.
     ///
     /// If only `--initial-cluster-token` differs, the member also just logs a warning: operators change the token to replace a
-    /// cluster with an empty one, one member at a time.
+    /// cluster with an empty one, one member at a time. But a restore changes the token too, and leaves the old one in the flags.
     fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), BootstrapError> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
@@ -215,7 +215,8 @@ impl Bootstrap {
         // differs from ours even with the same token.
         let remote_ids: Vec<u64> = remote.members.iter().map(|member| member.id).collect();
         let has_initial_members = identity::cluster_id(&remote_ids) == remote.id;
-        let only_token_differs = difference.is_none() && has_initial_members;
+        let only_token_differs =
+            difference.is_none() && has_initial_members && !remote.began_with_data;
         if remote.members.iter().any(is_serving) && !only_token_differs {
             return Err(BootstrapError::OtherCluster { cluster: remote.id });
         }
@@ -425,7 +426,11 @@ mod tests {
             id: single.id,
             ..serving(THREE, &token)
         };
-        for remote in [single, grown] {
+        let restored = RemoteCluster {
+            began_with_data: true,
+            ..serving(THREE, "restored")
+        };
+        for remote in [single, grown, restored] {
             let error = ours.check_same_cluster(&remote).unwrap_err().to_string();
             assert!(error.contains("already serving as cluster"), "{error}");
         }

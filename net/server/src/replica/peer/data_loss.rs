@@ -15,13 +15,13 @@ pub(crate) enum DataLoss {
         "this member has already been bootstrapped, as member {witness:x} reports, but has lost that data and founded an empty \
          cluster from its flags. Its files are kept. To rejoin, move its data directory and any --wal-dir away, list the other \
          members in --initial-cluster, and run `reeve rebuild`; if they have no quorum, start one of them with \
-         --force-new-cluster first. To keep the new cluster instead, stop the members of the old one"
+         --force-new-cluster, and add this member again"
     )]
     Refounded { witness: MemberId },
     #[error(
         "member {witness:x} of a running cluster expects a member with data at this peer URL, so this member does not serve the empty \
          cluster that it has founded from its flags. To join that cluster, move the data directory and any --wal-dir away, list its \
-         members in --initial-cluster, and run `reeve rebuild`. To found a new cluster here, first remove this URL from the other one"
+         members in --initial-cluster, and run `reeve rebuild`"
     )]
     Expected { witness: MemberId },
     #[error(

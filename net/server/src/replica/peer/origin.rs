@@ -156,7 +156,8 @@ pub(super) fn encode(origin: Option<StatedOrigin>) -> Vec<u8> {
 #[error(
     "this member cannot serve, because a majority of the voters ({}) have data of another origin or another cluster ID: they were \
      not restored together with this member. To use their data, stop this member, move its data directory and any --wal-dir \
-     away, and run `reeve rebuild`. To use a backup, stop all members and restore the same snapshot on each",
+     away, and run `reeve rebuild`. If they have lost their data, stop them, and start this member with --force-new-cluster. To use \
+     a backup, stop all members and restore the same snapshot on each",
     .0.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
 )]
 pub(crate) struct Outvoted(Vec<MemberId>);

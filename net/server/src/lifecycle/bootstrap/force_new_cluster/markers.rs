@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 const SPENT_TEXT: &str = "--force-new-cluster has taken effect, or was set when this member's data was created. While this file exists, the \
- flag is ignored unless the member's only peer is down. A start without the flag removes this file.\n";
+ flag is ignored unless the member's only peer is down, or a single member runs on a copy. A start without the flag removes this file.\n";
 
 /// The state of `--force-new-cluster` at this start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //!
 //! If its flags list only itself, it has no peer to ask, and leads at once. Only the dial of a former peer shows that it has run
 //! before (see `peer::standing`), so it waits for one before it serves. A marker file carries that wait across restarts.
+//! Once the loss is known, the marker holds its description, because a recovery stops the peers that could show it again.
 
 use super::Member;
 use crate::replica::peer::{DataLoss, REDIAL_PERIOD};
@@ -25,12 +26,30 @@ impl Member {
         warn_of(files::replace(&self.directory().join(UNCONFIRMED), b""));
     }
 
+    /// Keeps this member from serving until the operator deletes the marker. Returns the error of this start and of later ones.
+    pub(super) fn record_loss(&self, loss: DataLoss) -> FatalError {
+        let text = format!(
+            "{loss}. To serve the empty cluster instead, stop the other one, and delete member/{UNCONFIRMED}"
+        );
+        let marker = self.directory().join(UNCONFIRMED);
+        warn_of(files::replace(&marker, text.as_bytes()));
+        FatalError::NeedsRepair(text)
+    }
+
     pub(super) fn is_unconfirmed(&self) -> bool {
         self.directory().join(UNCONFIRMED).exists()
     }
 
     /// Waits until every running peer of an earlier cluster has had time to dial.
     pub(super) async fn wait_for_former_peers(&self) -> Result<(), FatalError> {
+        let marker = self.directory().join(UNCONFIRMED);
+        if let Some(loss) = std::fs::read_to_string(&marker)
+            .ok()
+            .filter(|text| !text.is_empty())
+        {
+            return Err(FatalError::NeedsRepair(loss));
+        }
+
         crate::info!(
             "waiting for peers that know this member from an earlier cluster, before it serves the one that it has founded",
             "duration" => REDIAL_PERIOD,
@@ -42,16 +61,15 @@ impl Member {
         // After a restore or a change of its URL, the flags give other IDs, so the peer cannot recognize this member.
         let is_alone = self.bootstrap.founders.len() == 1;
         if let Some(witness) = self.published.foreign.refused_dialer().filter(|_| is_alone) {
-            let loss = DataLoss::Expected { witness };
-            return Err(FatalError::NeedsRepair(loss.to_string()));
+            return Err(self.record_loss(DataLoss::Expected { witness }));
         }
 
-        warn_of(files::remove(&self.directory().join(UNCONFIRMED)));
+        warn_of(files::remove(&marker));
         Ok(())
     }
 }
 
-/// The marker only decides about the wait, so a failure need not end the start.
+/// The peers can show a loss again without the marker, so a failure need not end the start.
 fn warn_of(outcome: Result<(), Failure>) {
     if let Err(failure) = outcome {
         crate::warn!("failed to update a marker in the data directory", "error" => DisplayValue(failure));

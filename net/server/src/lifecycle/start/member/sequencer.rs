@@ -190,7 +190,7 @@ impl Member {
     }
 
     /// Keeps a member from serving while a majority of the voters is foreign. A starting member waits for a quorum anyway, and
-    /// recovers if its peers get the right data. One that may have clients exits, which ends their watches. Nothing is recorded or
+    /// recovers if its peers get the right data. A voter that may have clients exits, which ends their watches. Nothing is recorded or
     /// repaired, because the majority may be the mistake, and this member may have the only good copy.
     async fn stop_if_outvoted(self: Arc<Self>, links: Rc<Links>, stop: StopSignal) {
         let (published, lines) = (&self.published, RepeatedLines::every(OUTVOTED_LOG_INTERVAL));
@@ -201,7 +201,8 @@ impl Member {
                 continue;
             };
             let reason = outvoted.to_string();
-            if published.elected_at().is_some() || published.waits_for_space() {
+            let may_have_clients = published.elected_at().is_some() || published.waits_for_space();
+            if may_have_clients && !published.is_learner() {
                 crate::error!("the member has failed and is shutting down", "error" => reason.clone());
                 published.fail(reason);
                 return stop.raise_for(Stop::Failed);
@@ -214,12 +215,13 @@ impl Member {
     /// Stops a member that has lost its data, or has data that its cluster has lost. The operator decides which data to keep.
     async fn stop_on_data_loss(self: Arc<Self>, links: Rc<Links>, stop: StopSignal) {
         let loss = links.data_loss().await;
-        self.published
-            .fail(FatalError::NeedsRepair(loss.to_string()));
-        // Otherwise each restart would serve the new cluster until the next dial.
-        if matches!(loss, DataLoss::Refounded { .. }) {
-            self.mark_unconfirmed();
-        }
+        self.published.fail(match loss {
+            DataLoss::Own { witness } if self.is_unconfirmed() => {
+                self.record_loss(DataLoss::Refounded { witness })
+            }
+            DataLoss::Refounded { .. } => self.record_loss(loss),
+            _ => FatalError::NeedsRepair(loss.to_string()),
+        });
         stop.raise_for(Stop::Failed);
     }
 

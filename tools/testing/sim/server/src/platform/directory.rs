@@ -26,6 +26,13 @@ impl Files {
         self.others.is_empty() && self.device.files().is_empty()
     }
 
+    /// The files without a marker.
+    #[must_use]
+    pub fn without(mut self, name: &str) -> Self {
+        self.others.retain(|(path, _)| !path.ends_with(name));
+        self
+    }
+
     /// The files that are left after `rm -r member/snap member/wal`.
     pub(crate) fn without_data(mut self) -> Self {
         self.others.retain(|(path, _)| !path.starts_with(SNAP));

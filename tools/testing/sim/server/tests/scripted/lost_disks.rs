@@ -40,22 +40,25 @@ fn a_founder_whose_flags_give_other_ids_serves_no_empty_store() {
 
 #[test]
 fn the_learner_of_a_wiped_founder_keeps_running() {
-    Script::new().run(async |_, [founder]| {
-        founder.write("key").await;
-        let learner = founder.add_member(true).await;
-        learner.restart().await;
+    for token in ["etcd-cluster", "earlier"] {
+        Script::new().run(async move |_, [founder]| {
+            founder.write("key").await;
+            let learner = founder.add_member(true).await;
+            learner.restart().await;
 
-        founder.wipe();
-        sleep(10 * SECOND).await;
-        stops_before_it_serves(&founder).await;
-        sleep(10 * SECOND).await;
-        stops_before_it_serves(&founder).await;
+            (founder.wipe()).add_flag(&format!("--initial-cluster-token={token}"));
+            sleep(10 * SECOND).await;
+            founder.start().needs_repair("reeve rebuild").await;
+            sleep(10 * SECOND).await;
 
-        learner.stop().await;
-        learner.add_flag("--force-new-cluster-bump-amount=0");
-        learner.add_flag("--force-new-cluster").restart().await;
-        assert_eq!(learner.count().await, 1);
-    });
+            // A supervisor restarts the founder during the recovery.
+            learner.stop().await;
+            founder.start().needs_repair("reeve rebuild").await;
+            learner.add_flag("--force-new-cluster-bump-amount=0");
+            learner.add_flag("--force-new-cluster").restart().await;
+            assert_eq!(learner.count().await, 1);
+        });
+    }
 }
 
 /// It has forgotten its votes and the entries that it acknowledged.
@@ -86,7 +89,7 @@ fn a_member_that_lost_its_data_returns_only_with_a_new_id() {
 }
 
 #[test]
-fn a_founder_stops_when_a_former_peer_returns_and_serves_again_without_it() {
+fn a_founder_stops_when_a_former_peer_returns_and_stays_stopped_without_it() {
     Script::new().run(async |cluster, [founder]| {
         let [m2, m3] = grow(&founder).await;
         m2.stop().await;
@@ -98,10 +101,11 @@ fn a_founder_stops_when_a_former_peer_returns_and_serves_again_without_it() {
 
         m2.start();
         founder.needs_repair(BOOTSTRAPPED).await;
+        m2.kill();
         stops_before_it_serves(&founder).await;
 
-        m2.kill();
-        founder.restart().await;
+        let unmarked = founder.copy_files().without("reeve.unconfirmed");
+        founder.replace_files(&unmarked).restart().await;
         assert_eq!(founder.count().await, 2);
     });
 }
