@@ -36,6 +36,13 @@ impl Counts {
         self.created + self.updated + self.deleted
     }
 
+    /// Whether both could be batches of one command: they are of one kind, and within a factor of four in size.
+    fn resembles(&self, other: &Counts) -> bool {
+        let kind = |counts: &Counts| (counts.deleted > 0, counts.deleted < counts.total());
+        let (own, others) = (self.total(), other.total());
+        kind(self) == kind(other) && own.max(others) <= 4 * own.min(others)
+    }
+
     fn cover(&mut self, key: &[u8]) {
         // A copy does not keep the whole response in memory.
         let copy = || Bytes::copy_from_slice(key);
@@ -99,8 +106,8 @@ struct OpenBursts {
     puts: Option<Burst>,
     /// The most revisions between two of the deletes.
     longest_turn: usize,
-    /// Large revisions that only put, or that all put and delete. As separate lines, an import or a move would fill the list.
-    batches: Option<Burst>,
+    /// Large revisions that resemble the first, and its counts. As separate lines, an import or a move would fill the list.
+    batches: Option<(Burst, Counts)>,
 }
 
 impl OpenBursts {
@@ -136,23 +143,25 @@ impl OpenBursts {
     }
 
     fn add_large(&mut self, change: Burst) -> Vec<Burst> {
-        let has_deletes = change.counts.deleted > 0;
-        let has_puts = change.counts.deleted < change.counts.total();
-        if let Some(burst) = &mut self.batches
-            && has_puts
-            && has_deletes == (burst.counts.deleted > 0)
+        if let Some((burst, first)) = &mut self.batches
+            && first.resembles(&change.counts)
             && burst.is_continued_by(&change)
         {
             burst.append(&change);
             return Vec::new();
         }
 
-        let mut ended = if has_deletes { self.end() } else { Vec::new() };
-        if has_puts {
-            ended.extend(self.batches.replace(change));
+        let first = change.counts.clone();
+        let mut ended = if first.deleted > 0 {
+            self.end()
         } else {
-            ended.push(change);
-        }
+            Vec::new()
+        };
+        ended.extend(
+            self.batches
+                .replace((change, first))
+                .map(|(burst, _)| burst),
+        );
         ended
     }
 
@@ -179,7 +188,7 @@ impl OpenBursts {
     fn end(&mut self) -> Vec<Burst> {
         let mut ended = self.end_deletes();
         ended.extend(self.puts.take());
-        ended.extend(self.batches.take());
+        ended.extend(self.batches.take().map(|(burst, _)| burst));
         ended
     }
 }

@@ -36,10 +36,16 @@ function continues(last?: Moment, next?: Moment) {
   return last.time === next.time && next.revision === last.revision + 1;
 }
 
+/** Whether both could be batches of one command: they are of one kind, and within a factor of four in size. */
+function resembles(a: Change, b: Change) {
+  const isSameKind = !a.deleted === !b.deleted && !(a.created + a.updated) === !(b.created + b.updated);
+  return isSameKind && countKeys(a) <= 4 * countKeys(b) && countKeys(b) <= 4 * countKeys(a);
+}
+
 /**
  * Splits one user's changes. The puts before a delete may have created its keys, and those after it may be its repair, so they
- * stay apart from it. Puts between the deletes of one burst are turns of the same loop. Large revisions share a run if they only put,
- * or if they all put and delete, because an import or a move would otherwise fill the list.
+ * stay apart from it. Puts between the deletes of one burst are turns of the same loop. Large revisions share a run if they resemble
+ * its first, because an import or a move would otherwise fill the list.
  */
 function split(changes: Change[]): Change[][] {
   const [runs, puts, batches] = [[] as Change[][], [] as Change[], [] as Change[]];
@@ -58,13 +64,11 @@ function split(changes: Change[]): Change[][] {
 
   for (const change of changes) {
     if (countKeys(change) >= MANY_KEYS) {
-      const [last, hasPuts] = [batches.at(-1), change.deleted < countKeys(change)];
-      if (!(hasPuts && continues(last, change) && !last?.deleted === !change.deleted)) {
+      if (!(batches[0] && resembles(batches[0], change) && continues(batches.at(-1), change))) {
         if (change.deleted) end();
         runs.push(batches.splice(0));
       }
-      if (hasPuts) batches.push(change);
-      else runs.push([change]);
+      batches.push(change);
     } else if (!change.deleted) {
       if (puts.length && !continues(puts.at(-1), change)) end();
       puts.push(change);
