@@ -123,6 +123,30 @@ struct Session<'a> {
     expiry_text: &'static str,
 }
 
+/// Renews the lease when that is due. A refusal is final only once the lease may have expired, because tools change a permission
+/// with a revoke and a grant.
+async fn renew_through_gap(keeper: &mut LeaseKeeper<'_>) -> Result<(), LeaseError> {
+    let (refusal, expiry) = match (keeper.validity(), keeper.renew().await) {
+        (Some((expiry, _)), Err(refusal @ LeaseError::Failed(_))) => (refusal, expiry),
+        (_, outcome) => return outcome.map(drop),
+    };
+    print_stderr(&format!(
+        "Warning: cannot renew the lease: {refusal}; retrying"
+    ));
+
+    let retries = async {
+        loop {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
+            match keeper.renew().await {
+                Err(LeaseError::Failed(_)) => {}
+                outcome => return outcome.map(drop),
+            }
+        }
+    };
+    let outcome = tokio::time::timeout_at(expiry, retries).await;
+    outcome.unwrap_or(Err(refusal))
+}
+
 impl<'a> Session<'a> {
     fn new(
         queue: Queue<'a>,
@@ -163,7 +187,6 @@ impl<'a> Session<'a> {
     ) -> Result<(RawResponse, Validity), Failure> {
         let mut acquiring = Box::pin(self.queue.acquire(self.lease, value));
         let mut acquired = None;
-        let (mut pause, mut expiry) = (Duration::ZERO, Instant::now());
 
         let failure = loop {
             if let Some(validity) = self.validity()
@@ -172,24 +195,15 @@ impl<'a> Session<'a> {
             {
                 return Ok((response, validity));
             }
-            expiry = self.validity().map_or(expiry, |validity| validity.expiry);
-            let renewal = async {
-                tokio::time::sleep(std::mem::take(&mut pause)).await;
-                self.keeper.renew().await
-            };
             tokio::select! {
                 outcome = &mut acquiring, if acquired.is_none() => match outcome {
                     Ok(Some(response)) => acquired = Some(response),
                     Ok(None) => break self.failure(&LeaseError::NotFound),
                     Err(failure) => break failure,
                 },
-                renewed = renewal => match renewed {
-                    // Nothing relies on the lease yet, and it may outlive an outage, or a gap in a permission.
-                    Ok(_) | Err(LeaseError::Overdue(_)) => {}
-                    Err(error @ LeaseError::Failed(_)) if Instant::now() < expiry => {
-                        print_stderr(&format!("Warning: {error}; still waiting"));
-                        pause = REFUSAL_PAUSE;
-                    }
+                renewed = renew_through_gap(&mut self.keeper) => match renewed {
+                    // Nothing relies on the lease yet, and it may outlive the outage.
+                    Ok(()) | Err(LeaseError::Overdue(_)) => {}
                     Err(error) => break self.failure(&error),
                 },
                 _ = self.signals.recv() => break Failure::error("context canceled"),
@@ -217,7 +231,7 @@ impl<'a> Session<'a> {
         let mut loss = pin!(self.queue.loss_of(&held));
         loop {
             let renewed = tokio::select! {
-                renewed = self.keeper.renew() => renewed,
+                renewed = renew_through_gap(&mut self.keeper) => renewed,
                 () = &mut loss => return Err(Failure::error(format!("{} ({KEY_DELETED})", self.expiry_text))),
                 _ = self.signals.recv() => return self.release().await.map(drop),
                 failure = on_closed_pipe.ending() => {

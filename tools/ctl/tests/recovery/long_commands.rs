@@ -208,7 +208,7 @@ fn a_lock_is_renewed_again_after_a_refusal_while_its_command_runs() {
 }
 
 #[test]
-fn a_waiting_lock_and_an_idle_mirror_outlast_a_gap_in_a_permission() {
+fn locks_and_a_mirror_outlast_a_gap_in_a_permission() {
     if !has_programs() {
         return;
     }
@@ -226,6 +226,7 @@ fn a_waiting_lock_and_an_idle_mirror_outlast_a_gap_in_a_permission() {
     }
     let (_holder, gate) = start_with_command(&server, "--user=root:secret lock app/lock");
     let mut waiter = start(&server, "--user=job:secret lock --ttl=30 app/lock true");
+    let mut leader = start(&server, "--user=job:secret lock --ttl=30 app/leader");
     let flags = "--user=root:secret --dest-user=job:secret --prefix=from/ --dest-prefix=app/to/";
     let mirror = start(
         &server,
@@ -236,18 +237,23 @@ fn a_waiting_lock_and_an_idle_mirror_outlast_a_gap_in_a_permission() {
             .matches("app/")
             .count()
     };
-    wait_until("both keys of the lock, and the copy", || count() == 3);
+    wait_until("the keys of the lock, the leader and the copy", || {
+        count() == 4
+    });
 
     root("role grant-permission job read app/ --prefix");
-    waiter.wait_for_log("still waiting");
+    waiter.wait_for_log("cannot renew");
+    leader.wait_for_log("cannot renew");
     mirror.wait_for_log("refused to renew");
+    root("put from/new 1");
     root("role grant-permission job readwrite app/ --prefix");
 
     drop(gate);
     let output = waiter.finish(TIMEOUT);
     assert_eq!(output.code, Some(0), "{output:?}");
-    root("put from/new 1");
-    wait_until("the second copy", || count() == 2);
+    wait_until("the second copy", || count() == 3);
+    leader.process.signal(Signal::INT);
+    assert_eq!(leader.finish(TIMEOUT).code, Some(0));
 }
 
 #[test]

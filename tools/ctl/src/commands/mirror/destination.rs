@@ -12,6 +12,7 @@ use reeve_api::etcdserverpb::{
     self as pb, cluster_methods, kv_methods, request_op::Request, response_op::Response,
 };
 use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
 use tonic::{Code, Status};
 
 /// The comparisons need the read permission, and make the request larger.
@@ -23,6 +24,9 @@ const GUARD_REFUSALS: [Code; 3] = [
 
 /// A restore raises the revision by at least a billion, less the writes that it loses. Clients do not write half of that between two requests.
 const RESTORE_RISE: i64 = 500_000_000;
+
+/// As long as a member holds a watch whose permission was revoked.
+const PERMISSION_GAP: Duration = Duration::from_secs(5);
 
 pub(super) struct Write {
     pub(super) key: Bytes,
@@ -155,10 +159,7 @@ impl Destination {
         {
             Ok(response) => self.advance(response.read::<pb::RangeResponse>()?.header, false),
             // The next write reports a refusal that matters.
-            Err(_) => {
-                self.readable_key.take();
-                Ok(())
-            }
+            Err(_) => Ok(()),
         }
     }
 
@@ -207,11 +208,12 @@ impl Destination {
             };
 
             let mut attempts = 0_u64;
-            let attempt = async || {
+            let mut attempt = async || {
                 attempts += 1;
                 self.client.try_call(kv_methods::TXN, &request).await
             };
-            let response: pb::TxnResponse = match self.client.inner().retry(attempt).await {
+            let send = async || self.client.inner().retry(&mut attempt).await;
+            let response: pb::TxnResponse = match self.through_gap(send).await {
                 Err(status) if GUARD_REFUSALS.contains(&status.code()) => {
                     self.is_write_only
                         .set(status.code() == Code::PermissionDenied);
@@ -234,21 +236,49 @@ impl Destination {
         }
     }
 
+    /// Repeats a denied write for a while, if an earlier one was permitted. Tools change a permission with a revoke and a grant.
+    async fn through_gap<T>(
+        &self,
+        mut send: impl AsyncFnMut() -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        let (has_written, start) = (self.last.get().cluster_id != 0, Instant::now());
+        loop {
+            match send().await {
+                Err(status)
+                    if status.code() == Code::PermissionDenied
+                        && has_written
+                        && start.elapsed() < PERMISSION_GAP =>
+                {
+                    tokio::time::sleep(PERMISSION_GAP / 10).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Sends the smallest request that has this effect.
     async fn apply_without_retry(&self, writes: &[Write]) -> Result<Outcome, Failure> {
         let client = self.client.inner();
         let header = if let [write] = writes
             && let Request::RequestPut(put) = write.request()
         {
-            let response = client.call_decoded::<pb::PutResponse>(kv_methods::PUT, &put);
-            response.await.map(|response| response.header)
+            let send = async || {
+                client
+                    .call_decoded::<pb::PutResponse>(kv_methods::PUT, &put)
+                    .await
+            };
+            self.through_gap(send).await.map(|response| response.header)
         } else {
             let request = pb::TxnRequest {
                 success: operations(writes, Write::request),
                 ..pb::TxnRequest::default()
             };
-            let response = client.call_decoded::<pb::TxnResponse>(kv_methods::TXN, &request);
-            response.await.map(|response| response.header)
+            let send = async || {
+                client
+                    .call_decoded::<pb::TxnResponse>(kv_methods::TXN, &request)
+                    .await
+            };
+            self.through_gap(send).await.map(|response| response.header)
         };
 
         match header {
