@@ -112,15 +112,18 @@ async fn query_member(
     observed
 }
 
-/// With `--listen-client-http-urls`, the advertised URL serves only gRPC. If this fails too, the error of HTTP stays.
+/// With `--listen-client-http-urls`, the advertised URL serves only gRPC. If the member lacks this method, the error of HTTP stays.
 pub(crate) async fn read_metrics_by_grpc(client: &client::Client, member: &mut Member) {
     let mut pages = member.http_responses.iter_mut();
-    if let Some((_, page @ Err(_))) = pages.find(|(name, _)| *name == "metrics")
-        && let Ok(MetricsResponse { text }) = client
-            .call_decoded(space_methods::METRICS, &MetricsRequest {})
-            .await
-    {
-        *page = Ok(text);
+    let Some((_, page @ Err(_))) = pages.find(|(name, _)| *name == "metrics") else {
+        return;
+    };
+    match (client.call_decoded(space_methods::METRICS, &MetricsRequest {})).await {
+        Ok(MetricsResponse { text }) => *page = Ok(text),
+        Err(status) if status.code() == tonic::Code::PermissionDenied => {
+            *page = Err("it serves them here only over gRPC, which needs the root role".to_owned());
+        }
+        Err(_) => {}
     }
 }
 
