@@ -92,7 +92,7 @@ fn the_story_of_the_guide_brings_back_a_prefix_and_keeps_later_work() {
         assert!(
             line.starts_with("20")
                 && listing.contains("may combine")
-                && listing.contains("256 created"),
+                && listing.contains("300 created"),
             "{listing}"
         );
     }
