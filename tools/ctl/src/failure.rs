@@ -1,7 +1,7 @@
 //! Command failures, with etcdctl's exit codes and messages.
 
 use reeve_backup::archive::ArchiveError;
-use tonic::Status;
+use tonic::{Code, Status};
 
 pub(crate) use reeve_cli::client::describe_status;
 
@@ -79,6 +79,18 @@ impl Failure {
     pub(crate) fn with_context(self, context: &str) -> Self {
         let text = format!("{context} ({})", self.text);
         Self::new(self.code, text)
+    }
+}
+
+impl Failure {
+    /// The failure of a method that etcd does not have.
+    pub(crate) fn of_extension(status: Status) -> Self {
+        if status.code() == Code::Unimplemented {
+            return Failure::error(
+                "the endpoint is etcd, a proxy, or a release of Reeve without this command",
+            );
+        }
+        status.into()
     }
 }
 

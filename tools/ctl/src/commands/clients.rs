@@ -12,7 +12,7 @@ use reeve_api::clientspb::{self as pb, clients_methods};
 use reeve_api::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_methods};
 use reeve_cli::human_bytes;
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// The server's limits on a sample.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -233,7 +233,7 @@ async fn sample_all(
                 Ok(response) => round.add(endpoint, response),
                 Err(status) => {
                     should_retry |= client.inner().should_retry(&status);
-                    failures.push(describe(status).with_context(endpoint));
+                    failures.push(Failure::of_extension(status).with_context(endpoint));
                 }
             }
         }
@@ -257,13 +257,6 @@ async fn sample(client: &Client, request: pb::SampleRequest) -> Result<pb::Sampl
         .call_decoded(clients_methods::SAMPLE, &request);
     let response = tokio::time::timeout(timeout, call).await;
     response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
-}
-
-fn describe(status: Status) -> Failure {
-    if status.code() == Code::Unimplemented {
-        return Failure::error("this endpoint does not report its clients: it is etcd or a proxy");
-    }
-    status.into()
 }
 
 #[cfg(test)]

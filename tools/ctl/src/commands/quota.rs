@@ -17,7 +17,6 @@ use reeve_api::settingspb::{
 use reeve_client::human_bytes;
 use serde_json::json;
 use std::time::{Duration, Instant};
-use tonic::Code;
 
 /// How long `set` waits for the existing keys to be counted, and how often it asks.
 const COUNT_WAIT: Duration = Duration::from_secs(10);
@@ -64,15 +63,10 @@ pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<(), 
 }
 
 async fn fetch(client: &Client) -> Result<Vec<PrefixUsage>, Failure> {
-    match client
-        .try_call(quotas_methods::USAGE, &UsageRequest::default())
-        .await
-    {
-        Err(status) if status.code() == Code::Unimplemented => Err(Failure::error(
-            "this endpoint has no quotas on prefixes: name a member of Reeve 0.9.0 or later, and not a proxy",
-        )),
-        response => Ok(response?.read::<UsageResponse>()?.prefixes),
-    }
+    let request = UsageRequest::default();
+    let response = client.try_call(quotas_methods::USAGE, &request).await;
+    let response = response.map_err(Failure::of_extension)?;
+    Ok(response.read::<UsageResponse>()?.prefixes)
 }
 
 fn find(all: Vec<PrefixUsage>, prefix: &[u8]) -> Option<PrefixUsage> {

@@ -50,8 +50,9 @@ pub(super) async fn change(
 ) -> Result<ClusterSettings, Failure> {
     let (reset, set) = (Some(reset), Some(set));
     let response = client
-        .call(settings_methods::CHANGE, &ChangeRequest { reset, set })
-        .await?;
+        .try_call(settings_methods::CHANGE, &ChangeRequest { reset, set })
+        .await
+        .map_err(Failure::of_extension)?;
     Ok(response
         .read::<ChangeResponse>()?
         .cluster

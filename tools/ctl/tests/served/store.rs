@@ -42,8 +42,14 @@ fn usage_is_shown_by_prefix() {
 fn top_lists_clients_by_user_for_root_only() {
     with_each(|server, program| {
         if program.name == "etcd" {
-            let output = server.run(&["top", "--clients"]);
-            assert!(output.stderr.contains("does not report its clients"));
+            for command in [
+                "top --clients",
+                "quota list",
+                "setting set compact-by-space true --yes",
+            ] {
+                let error = server.run(&Vec::from_iter(command.split(' '))).stderr;
+                assert!(error.contains("the endpoint is etcd"), "{command}: {error}");
+            }
             return;
         }
         for command in [

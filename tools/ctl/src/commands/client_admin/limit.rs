@@ -54,7 +54,8 @@ async fn read_permanent(
     client: Option<&pb::Selector>,
 ) -> Result<Vec<pb::Limit>, Failure> {
     let request = GetRequest::default();
-    let response = cluster.call(settings_methods::GET, &request).await?;
+    let response = cluster.try_call(settings_methods::GET, &request).await;
+    let response = response.map_err(Failure::of_extension)?;
     let current = response.read::<GetResponse>()?.cluster.unwrap_or_default();
     Ok(permanent_on(client, current.client_limits))
 }

@@ -13,7 +13,7 @@ use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 use reeve_cli::escape_controls;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// How long a member may take to respond, unless `--command-timeout` is set. It first tries to confirm its auth state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,13 +25,6 @@ pub(in crate::commands) struct Members {
     missed: Vec<(String, Failure)>,
     timeout: Duration,
     pub(in crate::commands) is_json: bool,
-}
-
-fn describe(status: Status) -> Failure {
-    if status.code() == Code::Unimplemented {
-        return Failure::error("it is etcd, a proxy, or a release of Reeve without this command");
-    }
-    status.into()
 }
 
 /// The members that an endpoint knows, and its own ID.
@@ -54,7 +47,7 @@ async fn connect(context: &Context, id: u64, urls: Vec<String>) -> Result<Client
         let call = client
             .inner()
             .call_decoded(clients_methods::LIMITS, &request);
-        let response: LimitsResponse = call.await.map_err(describe)?;
+        let response: LimitsResponse = call.await.map_err(Failure::of_extension)?;
         if response.member_id != id {
             return Err(Failure::error(format!(
                 "{url} belongs to another member: add a URL of this member to --endpoints"
@@ -145,7 +138,7 @@ impl Members {
                     responses.push((name.clone(), response));
                     self.reached.push((name, client));
                 }
-                Err(status) => self.missed.push((name, describe(status))),
+                Err(status) => self.missed.push((name, Failure::of_extension(status))),
             }
         }
         if !responses.is_empty() {
