@@ -282,7 +282,7 @@ pub(crate) struct RunOptions {
     /// Search for the highest rate whose 99th percentile stays within this latency
     #[arg(long, value_parser = parse_duration)]
     pub(crate) search_p99: Option<Duration>,
-    /// Interval between compactions to the current revision; the first runs after half an interval
+    /// Interval between compactions to the current revision; the first runs after half an interval. With --nodes, each compacts to the revision of one interval earlier
     #[arg(long, value_parser = parse_duration)]
     pub(crate) compact_every: Option<Duration>,
     /// Make those compactions physical: each waits until its space is free

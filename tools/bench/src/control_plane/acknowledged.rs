@@ -31,6 +31,10 @@ pub(super) fn check(path: &Path, client: &mut Client, objects: &Objects) -> Benc
         source,
     };
     let text = std::fs::read(path).map_err(unreadable)?;
+    if text.is_empty() {
+        let cause = "the load generator was killed before it wrote this record";
+        return Err(unreadable(std::io::Error::other(cause)));
+    }
     let record: Vec<AcknowledgedWrites> =
         serde_json::from_slice(&text).map_err(|error| unreadable(error.into()))?;
 

@@ -454,7 +454,8 @@ impl Driver for ApiServers {
     }
 
     fn finish(&mut self, _now: Nanos) -> Finish {
-        if let Some(path) = &self.options.acknowledged {
+        let is_last = self.schedule.is_some() || self.failure.is_some();
+        if is_last && let Some(path) = &self.options.acknowledged {
             let text = serde_json::to_string(&self.acknowledged_writes()).unwrap_or_default();
             if let Err(error) = write(path, &text) {
                 self.failure = Some(error.to_string());

@@ -83,10 +83,11 @@ pub(crate) fn run(
             let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
             return Err(BenchError::Options(text));
         }
-        options
-            .acknowledged
-            .as_deref()
-            .map_or(Ok(()), check_writable)?;
+        if let Some(path) = &options.acknowledged {
+            check_writable(path)?;
+            // If this process is killed, an earlier record would make the store look wrong.
+            write(path, "")?;
+        }
         (report, threads) = write_load(options, run, &servers, &objects, observer, stop)?;
     } else if let Some(path) = &options.acknowledged {
         let found = acknowledged::check(path, &mut servers.client()?, &objects)?;
@@ -101,9 +102,11 @@ pub(crate) fn run(
         report.add_idle_list(&listed, used);
     }
 
-    // Without the load, there are no writes that could have a rate.
-    let target_rate = run.rate.0.first().copied().filter(|_| !run.data.no_load);
-    let verdict = report.verdict(thresholds, target_rate);
+    let verdict = if run.data.no_load {
+        Verdict::new(None, Vec::new())
+    } else {
+        report.verdict(thresholds, run.rate.0.first().copied())
+    };
     printer::line(&report);
     threads.lines().for_each(printer::line);
     printer::verdict(&verdict);

@@ -126,6 +126,8 @@ impl ControlPlaneOptions {
             "--list-every and --compact-every must be longer than 0".into()
         } else if run.total.is_some() || run.search_p99.is_some() || run.rate.0.len() > 1 {
             "--nodes cannot be combined with --total, --search-p99 or multiple rates".into()
+        } else if run.data.no_load && self.heartbeats_only && self.acknowledged.is_none() {
+            "--no-load with --heartbeats-only checks nothing without --acknowledged".into()
         } else if output.hdr_log.is_some() {
             "--hdr-log is not supported with --nodes; use --json".into()
         } else {

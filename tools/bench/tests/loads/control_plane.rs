@@ -5,18 +5,28 @@ use reeve_bench::client::Client;
 use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
-use reeve_testing::assert_success;
+use reeve_testing::{assert_success, wait_until};
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 use std::time::Duration;
 
+fn command(etcd: &Etcd, arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-bench"));
+    command.args(["kubernetes", "--nodes=20", "--endpoints", &etcd.endpoint]);
+    command.args(arguments.split(' '));
+    command
+}
+
 fn bench(etcd: &Etcd, arguments: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
-        .args(["kubernetes", "--nodes=20", "--endpoints", &etcd.endpoint])
-        .arg("--min-rate=0")
-        .args(arguments.split(' '))
-        .output()
-        .unwrap()
+    let mut command = command(etcd, arguments);
+    command.arg("--min-rate=0").output().unwrap()
+}
+
+fn connect(etcd: &Etcd) -> Client {
+    let timeout = Duration::from_secs(60);
+    let endpoints = std::slice::from_ref(&etcd.endpoint);
+    let target = Target::new(endpoints, &TlsFiles::default(), timeout).unwrap();
+    Client::connect(&target, &target.endpoints[0], timeout).unwrap()
 }
 
 fn figure(output: &Output, name: &str) -> f64 {
@@ -44,10 +54,7 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
     );
     assert!(figure(&bench(&etcd, "--no-load --list=stream"), "pods_checked") > 300.0);
 
-    let timeout = Duration::from_secs(60);
-    let endpoints = std::slice::from_ref(&etcd.endpoint);
-    let target = Target::new(endpoints, &TlsFiles::default(), timeout).unwrap();
-    let mut client = Client::connect(&target, &target.endpoints[0], timeout).unwrap();
+    let mut client = connect(&etcd);
     let first = requests::Range {
         key: b"bench/registry/pods/",
         end: b"bench/registry/pods0",
@@ -93,7 +100,8 @@ fn the_check_after_a_crash_finds_lost_stale_and_resurrected_objects() {
             "generator_cpu_us_per_write"
         ) >= 0.0
     );
-    let check = || bench(&etcd, &format!("--no-load {flag}"));
+    let check = format!("--no-load --min-rate=1 {flag}");
+    let check = || command(&etcd, &check).output().unwrap();
     assert!(figure(&check(), "acknowledged_objects_found") > 300.0);
 
     // A record that differs from the store is the same as a store that differs from the record.
@@ -140,6 +148,26 @@ fn the_check_after_a_crash_finds_lost_stale_and_resurrected_objects() {
 }
 
 #[test]
+fn a_killed_load_generator_leaves_no_record_that_blames_the_server() {
+    let Some(etcd) = Etcd::start("a killed generator") else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("acknowledged");
+    std::fs::write(&path, "[]").unwrap();
+    let flag = format!("--heartbeats-only --acknowledged={}", path.display());
+    let mut load = command(&etcd, &format!("--duration=600s {flag}"));
+    let (mut load, mut client) = (load.spawn().unwrap(), connect(&etcd));
+    let mut revision = || client.count(b"x", b"").unwrap().1;
+    wait_until!(Duration::from_secs(60), revision() > 600, "no heartbeats");
+    load.kill().unwrap();
+    load.wait().unwrap();
+
+    let checked = bench(&etcd, &format!("--no-load {flag}"));
+    assert_eq!(checked.status.code(), Some(6), "{checked:?}");
+}
+
+#[test]
 fn pod_updates_delete_nothing_and_values_are_checked_without_versions() {
     let Some(etcd) = Etcd::start("pod updates") else {
         return;
@@ -149,10 +177,7 @@ fn pod_updates_delete_nothing_and_values_are_checked_without_versions() {
     assert!(figure(&output, "writes") > 0.0);
     assert_eq!(figure(&output, "pods_checked"), 400.0);
 
-    let timeout = Duration::from_secs(60);
-    let endpoints = std::slice::from_ref(&etcd.endpoint);
-    let target = Target::new(endpoints, &TlsFiles::default(), timeout).unwrap();
-    let mut client = Client::connect(&target, &target.endpoints[0], timeout).unwrap();
+    let mut client = connect(&etcd);
     let first = requests::Range {
         key: b"bench/registry/pods/",
         end: b"bench/registry/pods0",
