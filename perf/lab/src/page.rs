@@ -54,7 +54,7 @@ const HEADLINES: [(&str, &str, &str); 13] = [
 const CLAIMS: [(&str, &str, &str); 3] = [
     ("sustained", "1,000 clients, with compaction: puts/s", "durable writes/s** on one member"),
     ("rates", "Three members, 10,000 puts/s: p50, ms", "ms median latency** at 10,000 writes/s on three"),
-    ("failover", "Leader killed: median time to the next acknowledged write, ms", "ms failover** from a killed leader"),
+    ("failover", "Leader killed: median time to the next acknowledged write, ms", "ms failover** when the leader's process is killed"),
 ];
 
 /// The benchmarks that the page shows, in the order of measurement.
@@ -465,7 +465,7 @@ mod tests {
         assert_eq!(
             claims(&run),
             "On [2 shared cores](#performance): **131,000 durable writes/s** on one member, **2.50 ms median latency** at \
-             10,000 writes/s on three, and **13.2 ms failover** from a killed leader."
+             10,000 writes/s on three, and **13.2 ms failover** when the leader's process is killed."
         );
 
         let failure = run_of(vec![("rates", Reeve, 3, vec![])]);
