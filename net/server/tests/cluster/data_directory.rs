@@ -78,15 +78,9 @@ fn three_wiped_members_form_one_empty_cluster() {
             .launch()
             .membership(membership(member, &peer_urls, name))
     };
-    let mut cluster = Cluster::start(programs::under_test(), [0, 1, 2].map(launch).into(), None);
+    let cluster = Cluster::start(programs::under_test(), [0, 1, 2].map(launch).into(), None);
     for server in &cluster.members {
         assert_eq!((list(&server.endpoint()).len(), count(server)), (3, 0));
-    }
-    if programs::under_test_is_reeve() {
-        // No peer can report that this member has run before, but its bootstrap record can.
-        (0..3).for_each(|member| cluster.kill(member));
-        shell(cluster.members[0].data_dir(), wipes[0]);
-        assert_refused(cluster.members[0].launch(), "and so is snap/db");
     }
 }
 

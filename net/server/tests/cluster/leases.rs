@@ -1,4 +1,4 @@
-//! Many leases on one keepalive stream, with latency between the members, and their expiry.
+//! Many leases on one keepalive stream, with latency between the members, and their expiry and checkpoints.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::http2::{self, frame};
 use reeve_testing::server::Launch;
-use reeve_testing::{notice, run, scheduler, tier};
+use reeve_testing::{notice, programs, run, scheduler, tier, wait_until};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
@@ -313,4 +313,42 @@ fn lease_expiry_benchmark() {
             "{count} leases were gone {late:.2?} after their deadline; slowest other put: {slowest:.1?}"
         ));
     });
+}
+
+#[test]
+fn a_lease_keeps_its_checkpoints_through_a_kill() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("a_lease_keeps_its_checkpoints_through_a_kill") {
+        return;
+    }
+    let flags = [
+        "--experimental-enable-lease-checkpoint",
+        "--experimental-enable-lease-checkpoint-persist",
+    ];
+    let mut server = Launch::under_test().arguments(&flags).start();
+    let (id, ttl) = (7, Duration::from_secs(3600));
+    run(async { grant_with_key(Client::connect(&server.endpoint()).await, id, ttl).await });
+    // In the term of its grant, a lease would get its first checkpoint only after a minute.
+    server.kill();
+    server.restart();
+
+    // Each checkpoint takes at least a second off the lease. A new leader adds an election timeout.
+    let checkpoints = || {
+        let metrics = Http::connect(&server.endpoint()).request("GET", "/metrics", &[], "");
+        let name = "etcd_server_apply_duration_seconds_count";
+        let samples = reeve_doctor::metrics::lines(&metrics.body, name);
+        let counts = samples.filter(|(labels, _)| labels.contains("LeaseCheckpoint"));
+        counts.map(|(_, count)| count).sum::<f64>()
+    };
+    wait_until!(TIMEOUT, checkpoints() >= 4.0, "no checkpoints");
+    server.kill();
+    server.restart();
+
+    let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+    let left: pb::LeaseTimeToLiveResponse = run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        let response = client.call(lease_methods::LEASE_TIME_TO_LIVE, &request);
+        response.await.expect("failed to read the TTL")
+    });
+    assert!((3300..3598).contains(&left.ttl), "{left:?}");
 }

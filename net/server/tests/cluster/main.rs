@@ -36,7 +36,6 @@ mod history;
 #[cfg(test)]
 mod leaderless;
 #[cfg(test)]
-#[cfg(test)]
 mod leases;
 #[cfg(test)]
 mod list_append;

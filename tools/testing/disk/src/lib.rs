@@ -374,14 +374,6 @@ pub struct SimulatedDisk {
 }
 
 impl SimulatedDisk {
-    /// The underlying device.
-    #[must_use]
-    pub fn device(&self) -> SimulatedDevice {
-        SimulatedDevice {
-            state: Rc::clone(&self.state),
-        }
-    }
-
     fn take_completions(&self, state: &mut State, into: &mut Vec<Completion>) -> bool {
         let process = &mut state.processes[self.process];
         process.outstanding -= process.finished.len();

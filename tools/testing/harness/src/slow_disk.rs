@@ -83,12 +83,6 @@ impl SlowDisk {
         let limited = self.try_limit(Some(writes_per_second));
         limited.expect("the device supports throttling, so setting the limit must succeed");
     }
-
-    /// Removes the limit.
-    pub fn release(&self) {
-        self.try_limit(None)
-            .expect("the device supports throttling, so setting the limit must succeed");
-    }
 }
 
 impl Drop for SlowDisk {

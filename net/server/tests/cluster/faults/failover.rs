@@ -1,4 +1,4 @@
-//! Measures the failover after a kill of the leader's process.
+//! The failover after a kill of the leader's process.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -38,16 +38,33 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
         }
     });
     cluster.restart(leader);
-    // Wait until every member has reconnected and caught up.
-    std::thread::sleep(Duration::from_secs(3));
     outage
+}
+
+/// The kernel's errors for the dead process's sockets start the election.
+#[test]
+fn a_killed_leader_is_replaced_without_an_election_timeout() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("a_killed_leader_is_replaced_without_an_election_timeout") {
+        return;
+    }
+    let timeouts_ms = [3000, 50_000, 50_000];
+    let mut cluster = Plan::new(3).without_proxies().start_with(|member, launch| {
+        launch.argument(format!("--election-timeout={}", timeouts_ms[member]))
+    });
+    cluster.make_leader(0);
+    assert!(kill_leader(&mut cluster) < Duration::from_secs(30));
 }
 
 /// The time of each failover, in milliseconds and in ascending order.
 fn failover_times(program: PathBuf, kills: u64) -> Vec<f64> {
     let mut cluster = Plan::new(3).program(program).without_proxies().start();
-    std::thread::sleep(Duration::from_secs(3));
-    let mut times: Vec<Duration> = (0..kills).map(|_| kill_leader(&mut cluster)).collect();
+    let kill = |_| {
+        // Wait until every member has reconnected and caught up.
+        std::thread::sleep(Duration::from_secs(3));
+        kill_leader(&mut cluster)
+    };
+    let mut times: Vec<Duration> = (0..kills).map(kill).collect();
     times.sort_unstable();
     times
         .iter()

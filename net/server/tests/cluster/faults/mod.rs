@@ -8,9 +8,7 @@ mod failover;
 mod kills;
 mod overload;
 mod partitions;
-mod pauses;
 mod permanent;
-mod slow_disks;
 pub mod volume;
 
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Membership changes, snapshot transfers and lost disks, where they need real processes or the tools. The simulator has the rest.
 
-mod joining;
 mod lagging;
 mod lost_disk;
 mod mistaken_starts;

@@ -192,8 +192,6 @@ pub enum SeedProperty {
     NoFaults,
     /// No faults but link resets.
     OnlyLinkResets,
-    /// Members are partitioned.
-    Partitions,
     /// Processes are killed, or lose power.
     Crashes,
     /// The run ends with an outage, after which a minority starts on empty disks.
@@ -423,7 +421,6 @@ impl Options {
                 self.restores && !self.forces_clusters && self.faults.len() > 1
             }
             SeedProperty::LongReplays => self.storage.snapshot_count >= 10_000,
-            SeedProperty::Partitions => self.faults.contains(&Fault::Partition),
             SeedProperty::Auth => workload.has_auth,
             SeedProperty::Compactions => workload.has_compactions,
             SeedProperty::Leases => workload.leases > 0,

@@ -9,7 +9,7 @@ use crate::world::World;
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_http2::grpc::Code;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The password of every user.
@@ -35,6 +35,7 @@ pub(crate) struct Client {
     timeout: u64,
     connection: RefCell<Option<(Rc<Machine>, Rc<Connection>)>>,
     pub(crate) token: RefCell<Option<String>>,
+    pub(crate) requires_leader: Cell<bool>,
 }
 
 impl Client {
@@ -52,6 +53,7 @@ impl Client {
             timeout: SECOND * if world.options.is_fault_free() { 7 } else { 1 },
             connection: RefCell::default(),
             token: RefCell::default(),
+            requires_leader: Cell::new(false),
         }
     }
 
@@ -142,7 +144,9 @@ impl Client {
         let token = self.token.borrow();
         let token = token.as_deref().map(|token| ("token", token));
         let deadline = deadline.map(|deadline| ("grpc-timeout", deadline));
-        Ok(connection.open(path, &Vec::from_iter(token.into_iter().chain(deadline))))
+        let leader = self.requires_leader.get().then_some(("hasleader", "true"));
+        let headers = [token, deadline, leader].into_iter().flatten();
+        Ok(connection.open(path, &Vec::from_iter(headers)))
     }
 
     /// Makes a unary call.

@@ -1,7 +1,7 @@
 //! Scripted runs, for ordinary tests. The method is that of TigerBeetle's `replica_test.zig`.
 //!
-//! A script starts, stops and isolates members, sends requests and lets virtual time pass. Every check of the random runs applies to
-//! it too, so it asserts only what is particular to its case.
+//! A script starts, stops and isolates members, sends requests and lets virtual time pass. The random runs' checks of responses
+//! and of the members' state apply to it too, so it asserts only what is particular to its case, and any limit on time.
 //!
 //! ```text
 //! Script::new().run(async |cluster, [m1, m2, m3]| {

@@ -16,7 +16,7 @@ use reeve_api::etcdserverpb::request_op::Request;
 use reeve_api::etcdserverpb::response_op::Response;
 use reeve_api::etcdserverpb::watch_request::RequestUnion;
 use reeve_api::etcdserverpb::{
-    self as pb, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
+    self as pb, cluster_methods, lease_methods, maintenance_methods, watch_methods,
 };
 use reeve_api::mvccpb::KeyValue;
 use reeve_http2::grpc::Code;
@@ -63,6 +63,14 @@ impl Member {
     pub fn with_token(&self, token: &str) -> Member {
         let member = Member::new(&self.world, &self.machine);
         member.client.token.replace(Some(token.to_owned()));
+        member
+    }
+
+    /// The same member with a new connection, whose requests fail while the member has no leader.
+    #[must_use]
+    pub fn requiring_leader(&self) -> Member {
+        let member = Member::new(&self.world, &self.machine);
+        member.client.requires_leader.set(true);
         member
     }
 
@@ -135,19 +143,6 @@ impl Member {
     pub async fn revision(&self) -> i64 {
         let header = self.read_all().await.header;
         header.map_or(0, |header| header.revision)
-    }
-
-    /// Compacts the history before `revision`.
-    pub async fn compact(&self, revision: i64) -> Result<(), Failure> {
-        let history = &self.world.history;
-        let requested = history.borrow().compaction_requested.max(revision);
-        history.borrow_mut().compaction_requested = requested;
-        let physical = false;
-        (self.call(
-            kv_methods::COMPACT,
-            &pb::CompactionRequest { revision, physical },
-        ))
-        .await
     }
 
     /// Watches all keys from revision `start` on, or from now if that is 0. Returns once the member has responded.

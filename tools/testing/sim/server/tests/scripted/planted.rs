@@ -11,7 +11,7 @@ use reeve_server_sim::{
 const SEEDS: u64 = 10;
 
 /// The same seed must pass without the bug. A timeout does not count as finding it.
-fn check_finds<const N: usize>(
+pub(crate) fn check_finds<const N: usize>(
     bug: &str,
     settings: Script,
     script: impl AsyncFn(Cluster, [Member; N]) + Copy + Send + 'static,

@@ -18,9 +18,9 @@ async fn await_near_leader(cluster: &Cluster, far: &Member) {
     assert!(now() - since < PROBATION + 5 * SECOND);
 }
 
-/// Runs `step` while a client writes through `member` and accepts no error.
+/// Runs `step` while a client that requires a leader writes through `member` and accepts no error.
 async fn while_writing(member: &Member, step: impl Future<Output = ()>) {
-    let (member, is_done) = (member.clone(), Rc::new(Cell::new(false)));
+    let (member, is_done) = (member.requiring_leader(), Rc::new(Cell::new(false)));
     let shared = Rc::clone(&is_done);
     let writer = spawn(async move {
         while !shared.get() {

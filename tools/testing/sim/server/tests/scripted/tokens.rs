@@ -1,7 +1,8 @@
 //! Tokens on a member that has restarted or lags. An expired token must stay invalid, and a valid one must not end a watch for good.
 
+use crate::planted::check_finds;
 use reeve_http2::grpc::Code;
-use reeve_server_sim::{Member, SECOND, Script, sleep, spawn, until};
+use reeve_server_sim::{Hang, Member, SECOND, Script, sleep, spawn, until};
 
 const LONG_TTL: &str = "--auth-token-ttl=300";
 
@@ -28,10 +29,13 @@ async fn assert_watches_can_recover(member: &Member, token: &str) {
 
 #[test]
 fn wal_replay_does_not_issue_an_expired_token_again() {
-    Script::new().run(async |cluster, [m1]| {
+    check_finds("token-replayed", Script::new(), async |cluster, [m1]| {
         cluster.enable_auth().await;
+        // A checkpoint would leave nothing to replay.
+        m1.hang(Hang::PageWrites);
         let token = expired_token(&m1).await;
-        m1.kill().restart().await;
+        m1.kill().release(Hang::PageWrites);
+        m1.restart().await;
         assert_refused(&m1, &token).await;
         m1.write("key").await;
     });
@@ -39,17 +43,21 @@ fn wal_replay_does_not_issue_an_expired_token_again() {
 
 #[test]
 fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
-    Script::new().run(async |cluster, [m1, m2, _]| {
-        m1.lead().await;
-        cluster.enable_auth().await;
-        m2.kill();
-        let token = expired_token(&m1).await;
+    check_finds(
+        "token-replayed",
+        Script::new(),
+        async |cluster, [m1, m2, _]| {
+            m1.lead().await;
+            cluster.enable_auth().await;
+            m2.kill();
+            let token = expired_token(&m1).await;
 
-        m2.restart().await;
-        assert_refused(&m2, &token).await;
-        assert_watches_can_recover(&m2, &token).await;
-        m2.write("key").await;
-    });
+            m2.restart().await;
+            assert_refused(&m2, &token).await;
+            assert_watches_can_recover(&m2, &token).await;
+            m2.write("key").await;
+        },
+    );
 }
 
 #[test]
