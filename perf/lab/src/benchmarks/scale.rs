@@ -41,8 +41,9 @@ pub(super) const PODS: Benchmark = Benchmark {
     group: Some("scale"),
     title: "150,000 pods with physical compactions",
     method: "The shape of etcd's benchmark in kubernetes/perf-tests: guarded updates of 150,000 pods of 10 KB over TLS, with a physical compaction \
-        every 90 s. Three API servers watch. Each rate runs on a new member for 290 s, and etcd runs only the first.",
-    seconds: 970,
+        every 90 s. Three API servers watch. Each rate runs on a new member for 200 s, and etcd runs only the first. Only the \
+        second compaction has history to discard.",
+    seconds: 700,
     measure: pods,
     ..DEFAULTS
 };
@@ -140,7 +141,7 @@ fn kill_under_load(
 
 fn pods(bench: Bench<'_>) -> LabResult<Vec<Figure>> {
     let (nodes, pods) = (bench.count(5000), bench.count(150_000));
-    let (seconds, interval) = (bench.seconds(290), bench.seconds(90));
+    let (seconds, interval) = (bench.seconds(200), bench.seconds(90));
     let rates = [(1000, "1,000"), (3000, "3,000"), (10_000, "10,000")];
     let count = if bench.product == Product::Etcd {
         1
