@@ -4,7 +4,7 @@
 use super::{Member, new_device, options};
 use reeve_engine::command::{Body, Compact, Put};
 use reeve_engine::mvcc::CompactTask;
-use reeve_node::{CheckpointOptions, NodeOptions};
+use reeve_node::{ApplyWait, CheckpointOptions, NodeOptions};
 
 const KEYS: u32 = 1500;
 
@@ -114,6 +114,44 @@ fn a_sweep_does_not_grow_the_file_by_the_whole_history() {
     assert!(!has_dead_rows(&member));
     let grown = member.node.status().file_bytes - before.file_bytes;
     assert!(grown < before.used_bytes / 4, "by {grown} from {before:?}");
+}
+
+#[test]
+fn writers_wait_for_the_checkpoints_of_a_full_sweep_only_near_the_quota() {
+    const KEYS: u32 = 60_000;
+    for is_near_quota in [false, true] {
+        let mut options = options();
+        options.checkpoints = CheckpointOptions {
+            log_bytes: 2 << 20,
+            pace: 2 << 10,
+            ..CheckpointOptions::default()
+        };
+        let mut member = Member::start_with(&new_device(), options);
+        member.settle();
+        put(&mut member, 0..KEYS);
+        put(&mut member, (0..KEYS).step_by(20));
+        // An idle member writes a checkpoint.
+        for _ in 0..20 {
+            member.now_ms += 1000;
+            member.settle();
+        }
+        member.node.save_space(is_near_quota);
+
+        let (revision, physical) = (member.node.state().revision, true);
+        member.propose(&Body::Compact(Compact { revision, physical }));
+        let (mut number, mut has_waited) = (KEYS, false);
+        while member.node.reclaimed_revision() < revision {
+            assert!(number < 3 * KEYS, "the sweep does not end");
+            for _ in 0..10 {
+                number += 1;
+                propose_put(&mut member, number);
+            }
+            member.now_ms += 1;
+            member.run_turn();
+            has_waited |= member.node.apply_wait() == Some(ApplyWait::Sweep);
+        }
+        assert_eq!(has_waited, is_near_quota);
+    }
 }
 
 #[test]

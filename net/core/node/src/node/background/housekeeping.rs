@@ -135,10 +135,8 @@ impl Housekeeping {
             });
         }
 
-        if !self.is_idle()
-            && cx.can_run()
-            && !cx.checkpoints.blocks_sweep(cx.storage, self.swept_bytes)
-        {
+        let awaits_checkpoint = cx.checkpoints.blocks_sweep(cx.storage, self.swept_bytes);
+        if !self.is_idle() && cx.can_run() && !awaits_checkpoint {
             self.run_slice(wants_full_sweep, cx)?;
             // A compaction may have arrived during the sweep that has just ended.
             cx.turn.work_left |= self.is_idle() && self.is_due(compacted, false);
@@ -154,18 +152,20 @@ impl Housekeeping {
             cx.storage.store.revoke_pins();
         }
 
-        self.pace_writers(compacted, cx);
+        self.pace_writers(compacted, awaits_checkpoint, cx);
         Ok(())
     }
 
     /// Holds writers to the sweep's pace while there is something to sweep, and waiting can help.
-    fn pace_writers(&self, compacted: i64, cx: &mut Context<'_>) {
+    fn pace_writers(&self, compacted: i64, awaits_checkpoint: bool, cx: &mut Context<'_>) {
         let storage = &mut *cx.storage;
         let is_finished = self.is_idle() && compacted <= self.reclaimed;
         // Without space, only deletes can help the sweep. The replay at startup is bounded, and clients are waiting for its end.
         let is_exempt = self.lacks_space || storage.is_disk_full() || storage.is_replaying();
+        // Checkpoints are throttled for the writers' sake. A full sweep copies each leaf once, so it ends whatever they write.
+        let is_throttled = awaits_checkpoint && !self.saves_space;
 
-        if is_finished || is_exempt {
+        if is_finished || is_exempt || is_throttled {
             storage.sweep_debt.forgive();
         } else {
             storage.sweep_debt.enforce(storage.store.used_bytes());
