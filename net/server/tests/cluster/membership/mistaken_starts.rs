@@ -42,6 +42,39 @@ fn forced(cluster: &Cluster, member: usize) -> Launch {
 }
 
 #[test]
+fn members_that_were_removed_by_force_form_no_second_cluster() {
+    let _permit = scheduler::shared();
+    if !only_for_reeve("mistaken_starts::removed_by_force") {
+        return;
+    }
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.kill(0);
+    put(&cluster.members[1]);
+    assert_exits(forced(&cluster, 0), 1, "still have a quorum");
+    cluster.restart(0);
+
+    (0..3).for_each(|member| cluster.kill(member));
+    let mut survivor = forced(&cluster, 0).start();
+    for member in &cluster.members[1..] {
+        assert_exits(member.launch(), 0, "permanently removed");
+    }
+
+    survivor.kill();
+    for member in &cluster.members[1..] {
+        assert_exits(member.launch(), 0, REMOVAL_RECORD);
+    }
+
+    // The survivor is lost, so a removed member has the last copy.
+    forced(&cluster, 1).start().kill();
+    cluster.restart(1);
+    assert!(has_key(&cluster.members[1]));
+
+    let rebuild = cluster.members[2].launch().subcommand("rebuild");
+    assert_exits(rebuild, 0, "rebuilt");
+    cluster.restart(2);
+}
+
+#[test]
 fn the_data_of_a_member_that_has_applied_its_removal_can_be_restored() {
     let _permit = scheduler::shared();
     if !only_for_reeve("mistaken_starts::applied_removal") {
@@ -88,10 +121,7 @@ fn the_markers_of_a_removed_member_do_not_apply_to_other_data() {
     };
     let mut cluster = Plan::new(3).without_proxies().start();
     put(&cluster.members[0]);
-    cluster.members[0].terminate();
-    put(&cluster.members[1]);
-    assert_exits(forced(&cluster, 0), 1, "still have a quorum");
-    (1..3).for_each(|member| cluster.members[member].terminate());
+    (0..3).for_each(|member| cluster.members[member].terminate());
     let mut survivor = forced(&cluster, 0).start();
     for member in &cluster.members[1..] {
         assert_exits(member.launch(), 0, "permanently removed");
