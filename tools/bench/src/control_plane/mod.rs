@@ -77,17 +77,7 @@ pub(crate) fn run(
     let mut report = Report::default();
     let mut threads = ThreadCosts::default();
     if !run.data.no_load {
-        let (start, end) = objects.all_keys();
-        if servers.client()?.count(&start, &end)?.0 > 0 {
-            let prefix = String::from_utf8_lossy(&start);
-            let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
-            return Err(BenchError::Options(text));
-        }
-        if let Some(path) = &options.acknowledged {
-            check_writable(path)?;
-            // If this process is killed, an earlier record would make the store look wrong.
-            write(path, "")?;
-        }
+        prepare_load(options, &servers, &objects)?;
         (report, threads) = write_load(options, run, &servers, &objects, observer, stop)?;
     } else if let Some(path) = &options.acknowledged {
         let found = acknowledged::check(path, &mut servers.client()?, &objects)?;
@@ -139,6 +129,26 @@ pub(crate) fn run(
         )?;
     }
     Ok(verdict)
+}
+
+/// Refuses a store that has objects already, and empties the record of acknowledged writes.
+fn prepare_load(
+    options: &ControlPlaneOptions,
+    servers: &Servers,
+    objects: &Objects,
+) -> BenchResult<()> {
+    let (start, end) = objects.all_keys();
+    if servers.client()?.count(&start, &end)?.0 > 0 {
+        let prefix = String::from_utf8_lossy(&start);
+        let text = format!("keys under {prefix} exist: delete them or set --key-prefix");
+        return Err(BenchError::Options(text));
+    }
+    if let Some(path) = &options.acknowledged {
+        check_writable(path)?;
+        // If this process is killed, an earlier record would make the store look wrong.
+        write(path, "")?;
+    }
+    Ok(())
 }
 
 /// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`
