@@ -87,7 +87,7 @@ impl Failure {
     pub(crate) fn of_extension(status: Status) -> Self {
         if status.code() == Code::Unimplemented {
             return Failure::error(
-                "the endpoint is etcd, a proxy, or a release of Reeve without this command",
+                "the endpoint is etcd, a proxy, or a release of Reeve without this command: name an upgraded member in --endpoints",
             );
         }
         status.into()

@@ -32,7 +32,7 @@ pub(super) fn check(path: &Path, client: &mut Client, objects: &Objects) -> Benc
     };
     let text = std::fs::read(path).map_err(unreadable)?;
     if text.is_empty() {
-        let cause = "the load generator was killed before it wrote this record";
+        let cause = "the load generator was killed before it wrote this record; repeat the run";
         return Err(unreadable(std::io::Error::other(cause)));
     }
     let record: Vec<AcknowledgedWrites> =
